@@ -26,8 +26,6 @@ impl Level {
     pub const ORDERED_WILLS: Level = Level(2);
     /// Sessions get a new home when their node stops or dies.
     pub const SESSION_HANDOVER: Level = Level(3);
-    /// A client's credentials are revoked by its client ID.
-    pub const CLIENT_REVOCATION: Level = Level(3);
     /// A cluster can be backed up and restored.
     pub const BACKUPS: Level = Level(4);
     /// A change can be made on the condition that nobody has changed the same record since.
@@ -47,45 +45,26 @@ impl Level {
     pub const TENANT_SHARES: Level = Level(10);
     /// Snapshots of the metadata are tagged, and commands may be. So their records can get fields.
     pub const TAGGED_RECORDS: Level = Level(10);
-    /// A backup contains the certificate authority.
-    pub const AUTHORITY_IN_BACKUPS: Level = Level(10);
-    /// The last level at which homes keep the queues of sessions. The next three are the steps of one switch, which the
-    /// node's module `switch` drives.
+    /// The last level without queues in shards. The next three are the steps of the queue migration.
     pub const BEFORE_QUEUES: Level = Level(10);
-    /// Shards have queues. Publishes of QoS 1 and 2 wait, and clients with sessions do.
+    /// Shards have queues.
     pub const REPLICATED_QUEUES: Level = Level(11);
     /// Nodes can be drained, dead ones are replaced, and shards can have five replicas.
     pub const MAINTENANCE: Level = Level(11);
     /// A broker can allow packets of more than 1 MiB.
     pub const LARGE_PACKETS: Level = Level(11);
-    /// Shards keep notes for the connections of hubs.
-    pub const NOTES: Level = Level(11);
-    /// Homes give their sessions to the shards.
+    /// Nodes give their saved sessions to the shards.
     pub const QUEUE_IMPORT: Level = Level(12);
-    /// Workers use the queues in the shards.
+    /// The level of release 0.2.0, and the lowest at which a node serves clients.
     pub const QUEUES_IN_USE: Level = Level(13);
     /// Brokers have named queues.
     pub const NAMED_QUEUES: Level = Level(13);
-    /// The endpoint of an ingest may have `{bucket}` in its host name.
-    pub const BUCKETS_IN_HOSTS: Level = Level(13);
     /// Brokers have links to other brokers.
     pub const LINKS: Level = Level(13);
-    /// Publishes for another region go by way of one of its nodes.
-    pub const GATEWAYS: Level = Level(13);
-    /// Views can unnest arrays and name units, and can be rebuilt.
-    pub const RICHER_VIEWS: Level = Level(13);
     /// Brokers can have a home region.
     pub const HOME_REGIONS: Level = Level(13);
-    /// A node whose links go off and on gets no lease.
-    pub const QUARANTINE: Level = Level(13);
-    /// Tokens of other issuers may be signed with ES384 and PS256.
-    pub const MORE_LOGIN_ALGORITHMS: Level = Level(13);
     /// Brokers have users, anonymous clients and revocation lists. Sessions have owners, and filters more variables.
     pub const IDENTITIES: Level = Level(13);
-    /// Messages for push subscriptions carry the client ID of their publisher.
-    pub const NAMED_PUBLISHERS: Level = Level(13);
-    /// One command replaces an access key in all hubs that share it.
-    pub const SHARED_HUB_KEYS: Level = Level(13);
     /// The metadata numbers its changes, for watchers.
     pub const REVISIONS: Level = Level(13);
     /// The highest level that this binary supports.

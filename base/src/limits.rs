@@ -88,14 +88,10 @@ const _: () = assert!(MAX_ENTRY_BYTES < 64 << 10);
 pub const META_NODE_HEARTBEAT: Duration = Duration::from_millis(250);
 /// A node that leads session shards sends heartbeats this often: one message to each node, for all groups.
 pub const SHARD_NODE_HEARTBEAT: Duration = Duration::from_millis(500);
-/// Heartbeat interval of the metadata group while a member's version does not know heartbeats for all groups at once.
-pub const META_HEARTBEAT: Duration = Duration::from_millis(100);
 /// Election timeout of the metadata group, low end.
 pub const META_ELECTION_MIN: Duration = Duration::from_millis(400);
 /// Election timeout of the metadata group, high end. A follower trusts a silent leader for this long.
 pub const META_ELECTION_MAX: Duration = Duration::from_millis(800);
-/// Heartbeat interval of session shards in that case. The heartbeats of all groups to one peer travel in one message.
-pub const SHARD_HEARTBEAT: Duration = Duration::from_millis(250);
 /// Election timeout of the session shards, low end.
 pub const SHARD_ELECTION_MIN: Duration = Duration::from_millis(1000);
 /// Election timeout of the session shards, high end.
@@ -124,8 +120,6 @@ pub const CLAIM_TIMEOUT: Duration = Duration::from_secs(12);
 pub const CLAIM_TIMEOUT_IN_STORM: Duration = Duration::from_secs(60);
 /// How long a node may take to fetch a session's state from its home. The CONNECT waits meanwhile.
 pub const SESSION_FETCH_TIMEOUT: Duration = Duration::from_secs(10);
-/// The part of that time in which all nodes must hand over what they still have for the home (R14).
-pub const SESSION_DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a SUBACK waits for all live peers to know the filter. Then the filter gets 0x83 (R11).
 pub const SUBACK_BARRIER: Duration = Duration::from_secs(8);
 /// How long a publish may wait until all live peers have accepted it. Then R9 applies.
@@ -152,8 +146,6 @@ const fn ms(d: Duration) -> u128 {
 const _: () = assert!(ms(META_NODE_HEARTBEAT) * 3 < ms(META_ELECTION_MAX));
 const _: () = assert!(ms(SHARD_NODE_HEARTBEAT) * 3 < ms(SHARD_ELECTION_MAX));
 const _: () = assert!(ms(ROUND_TRIP_MOST) * 4 < ms(LEASE_ANSWER) && ms(ROUND_TRIP_WARNING) < ms(ROUND_TRIP_MOST));
-const _: () = assert!(ms(META_HEARTBEAT) * 3 < ms(META_ELECTION_MIN));
-const _: () = assert!(ms(SHARD_HEARTBEAT) * 3 < ms(SHARD_ELECTION_MIN));
 const _: () = assert!(ms(LEASE_RENEW_EVERY) * 3 < ms(LEASE) - ms(LEASE_DRIFT_MARGIN));
 const _: () = assert!(ms(LEASE_ANSWER) + ms(LEASE_RENEW_EVERY) < ms(LEASE) - ms(LEASE_DRIFT_MARGIN));
 const _: () = assert!(ms(LEASE_ANSWER) <= ms(LEASE_RENEW_EVERY) * LEASE_ASKS as u128);
@@ -161,7 +153,6 @@ const _: () = assert!(ms(LEASE_ANSWER) <= ms(LEASE_RENEW_EVERY) * LEASE_ASKS as 
 // failover would disconnect all clients.
 const _: () = assert!(2 * ms(META_ELECTION_MAX) + ms(LEASE_RENEW_EVERY) < ms(LEASE));
 const _: () = assert!(ms(SESSION_FETCH_TIMEOUT) < ms(CLAIM_TIMEOUT));
-const _: () = assert!(2 * ms(SESSION_DRAIN_TIMEOUT) < ms(SESSION_FETCH_TIMEOUT));
 const _: () = assert!(ms(RELEASE_FLUSH) < ms(CLAIM_RESEND));
 const _: () = assert!(ms(LEASE) + 2 * ms(LEASE_DRIFT_MARGIN) < ms(CLAIM_TIMEOUT));
 /// Longest time that a dead node may remain in the live set. The worst case is that it led the metadata group: the
@@ -253,10 +244,6 @@ pub const RETAINED_BACKLOG_BYTES: usize = 32 << 20;
 pub const RETAINED_READS: usize = 16_384;
 /// How long subscribers wait for a peer's copy of a message that is damaged on disk.
 pub const RETAINED_REPAIR_WAIT: Duration = Duration::from_secs(60);
-/// A peer of version 0.0.1 refuses a retained message whose time is ahead of its wall clock, and its stream waits
-/// until that time. While such a peer is live, a node whose hybrid time is ahead by more than this accepts no retained
-/// publish.
-pub const CLOCK_AHEAD_MOST: Duration = PUBLISH_TIMEOUT;
 /// A node warns when a peer's wall clock differs by more: the two judge the expiry of clients' tokens differently.
 pub const CLOCKS_APART: Duration = Duration::from_secs(5);
 /// A tombstone is kept for at least this long. After that, no older message of its topic is still on its way: every

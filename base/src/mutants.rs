@@ -1,17 +1,9 @@
 //! Deliberate bugs. The chaos suite must catch each of them, which shows that its checks can fail.
 //!
 //! They exist in debug builds and with the build feature `mutants`, never in a release. The variable `CHAOS_MUTANT`
-//! turns one of them on. Such a build also lets a node stand in for one of an earlier release.
-
-use crate::level::Level;
+//! turns one of them on.
 
 const BUILT_IN: bool = cfg!(any(debug_assertions, feature = "mutants"));
-
-/// The level that this node offers. With mutants built in, the variable `CHAOS_LEVEL` can lower it.
-pub fn level() -> Level {
-    let chosen = BUILT_IN.then(|| std::env::var("CHAOS_LEVEL").ok()?.parse().ok()).flatten();
-    chosen.map_or(Level::LATEST, Level).min(Level::LATEST)
-}
 
 /// One deliberate fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

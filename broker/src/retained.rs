@@ -49,9 +49,6 @@ impl Retaining for Keeper {
     }
 
     fn admit(&self, broker: BrokerId, topic: &str, bytes: Option<usize>) -> Result<(Time, UnixMillis), Unkept> {
-        if self.store.peers_refuse() {
-            return Err(Unkept::ClockAhead);
-        }
         if let Some(bytes) = bytes {
             self.store.room(broker, topic, bytes)?;
         }

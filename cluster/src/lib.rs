@@ -10,5 +10,5 @@ pub mod interest;
 pub mod join;
 pub mod leases;
 pub mod message_stores;
+pub mod migrate;
 pub mod placement;
-pub mod saved;

@@ -14,7 +14,6 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use rookery_base::clock::{Clock, Moment};
 use rookery_base::disk::MemDisk;
-use rookery_base::level::Level;
 use rookery_check::history::Node;
 use rookery_config::Config;
 use rookery_node::node::{Administration, Stores};
@@ -60,8 +59,6 @@ pub struct Machine {
     pub config: Config,
     pub clock: Arc<MachineClock>,
     pub disk: MemDisk,
-    /// The level that its next process offers. A lower one stands for an earlier release.
-    pub level: Cell<Level>,
     /// For each [`Writer`], the longest time that a sync takes.
     pub sync_time: Cell<[Duration; 3]>,
     /// For each [`Writer`], whether its sync does not end.

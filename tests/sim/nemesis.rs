@@ -2,7 +2,6 @@
 
 mod faults;
 mod members;
-mod upgrade;
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -57,8 +56,7 @@ impl Nemesis {
             }
         };
         let all = futures_util::future::join_all((0..at_once).map(one_after_another));
-        futures_util::future::join3(all, nemesis.change_members(grows_first), nemesis.upgrade(!faults.is_empty()))
-            .await;
+        futures_util::future::join(all, nemesis.change_members(grows_first)).await;
     }
 
     /// Records the beginning of a fault, and returns its number.

@@ -157,7 +157,6 @@ impl World {
             disk: MemDisk::new(rng.next()),
             sync_time: Cell::new([self.shape.sync_time; 3]),
             hangs: Cell::default(),
-            level: Cell::new(self.shape.level),
             process: RefCell::default(),
         }));
         node
@@ -175,7 +174,6 @@ impl World {
             net: self.net.for_process(node),
             disk: Arc::new(machine.disk.clone()),
             sizes: self.shape.sizes,
-            level: machine.level.get(),
             replicas: self.replicas.clone(),
             lost_calls: self.lost_calls.clone(),
             parts: Arc::default(),
@@ -242,11 +240,6 @@ impl World {
     pub fn readiness(&self, node: Node) -> Result<(), String> {
         let health = self.machine(node).administration().ok_or("it does not run")?.health;
         health.ready().and_then(|()| health.exception().map_or(Ok(()), Err))
-    }
-
-    /// The cluster's level, as far as a running node knows it.
-    pub fn level(&self, node: Node) -> Option<rookery_base::level::Level> {
-        Some(self.machine(node).administration()?.metadata.view().level())
     }
 
     pub fn is_ready(&self, node: Node) -> bool {

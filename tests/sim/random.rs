@@ -1,7 +1,6 @@
 //! One random run: a cluster forms, serves under faults, is healed, and must then work again. The seed chooses the
 //! cluster's shape, a few workloads and a few kinds of faults. With all of them at once, none would get far.
 
-use rookery_base::level::Level;
 use rookery_check::RECOVERY;
 
 use crate::judge::Summary;
@@ -29,7 +28,6 @@ pub struct Plan {
 impl Plan {
     pub fn of(seed: u64) -> Self {
         let mut dice = Rng::new(seed ^ 0x5eed << 32);
-        let upgrades = seed % 4 == 3;
         let sizes = Sizes {
             snapshot_bytes: dice.pick(&[1 << 10, 4 << 10, 1 << 20]),
             kept_bytes: dice.pick(&[0, 300, 2000]),
@@ -41,18 +39,15 @@ impl Plan {
             shards: dice.pick(&[1, 2, 2, 3]),
             sizes,
             sync_time: ms(dice.pick(&[1, 4, 20])),
-            level: if upgrades { Level::BEFORE_QUEUES } else { Level::LATEST },
             distance: ms(dice.pick(&[0, 0, 0, 5, 40])),
             home: None,
         };
         let mut workloads: Vec<_> =
             (0..2).map(|_| WORKLOADS[dice.below(WORKLOADS.len() as u64) as usize].name).collect();
-        workloads.extend(upgrades.then_some("queue"));
+        workloads.extend((seed % 4 == 3).then_some("queue"));
         workloads.dedup();
-        let mut faults: Vec<_> = (0..dice.range(1, 4)).map(|_| dice.pick(&FAULTS)).collect();
-        // Half of the upgrades meet no fault, so they may lose nothing.
-        faults.retain(|_| seed % 8 != 3);
-        let (faults_at_once, changes_members) = (dice.range(1, 2), dice.percent(30) && !upgrades);
+        let faults: Vec<_> = (0..dice.range(1, 4)).map(|_| dice.pick(&FAULTS)).collect();
+        let (faults_at_once, changes_members) = (dice.range(1, 2), dice.percent(30));
         let plan = Self {
             shape,
             workloads,

@@ -6,7 +6,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rookery_base::level::Level;
 use rookery_check::history::{Entry, Event, Node, Setup};
 
 use crate::client::Clients;
@@ -37,8 +36,6 @@ pub struct Shape {
     pub workers: u32,
     pub shards: u32,
     pub sizes: Sizes,
-    /// The level that the nodes offer at first.
-    pub level: Level,
     /// The longest time that a sync takes on a healthy disk.
     pub sync_time: Duration,
     /// The machines are in three regions, with this delay between them. Zero: they are in one.

@@ -23,7 +23,7 @@ pub enum DropReason {
     ShareUnfinished,
     /// It is delivered but not retained, because the broker has reached its limit of retained messages.
     RetainedFull,
-    /// It is delivered but not retained, because the clock of a node of version 0.0.1 is behind.
+    /// Always 0. Its label is part of the released metrics.
     ClockAhead,
     /// Invalid bytes from another node.
     Corrupt,

@@ -272,8 +272,6 @@ pub struct Certificate {
 pub enum Unkept {
     /// The broker has reached a limit of retained messages.
     LimitReached,
-    /// The clock of a node of version 0.0.1 is behind. That node would refuse the message's time.
-    ClockAhead,
 }
 
 impl From<RetainedFull> for Unkept {
@@ -289,10 +287,6 @@ impl Unkept {
             Self::LimitReached => {
                 let what = "the broker has reached its limit of retained messages";
                 (DropReason::RetainedFull, ReasonCode::QUOTA_EXCEEDED, what)
-            }
-            Self::ClockAhead => {
-                let what = "the clock of a node with an earlier version is too far behind";
-                (DropReason::ClockAhead, ReasonCode::IMPLEMENTATION_SPECIFIC, what)
             }
         };
         (counter, Ending::with(reason, what))

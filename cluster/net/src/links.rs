@@ -6,7 +6,6 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use rookery_base::ids::NodeId;
-use rookery_base::limits::SESSION_FETCH_TIMEOUT;
 use rookery_base::names::named;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
@@ -25,8 +24,8 @@ const ASKED: usize = 3;
 /// Time limit for both connections: from this node to the third node, and from there to the peer.
 const ASKED_FOR: Duration = Duration::from_secs(3);
 /// Connections through a third node stay open for this long after the direct link works again, so that all calls on
-/// them can end. Otherwise a session that is on its way between nodes would be lost.
-const LEAVE_AFTER: Duration = SESSION_FETCH_TIMEOUT.saturating_add(Duration::from_secs(2));
+/// them can end.
+const LEAVE_AFTER: Duration = Duration::from_secs(12);
 
 /// What a task of the watch has done.
 enum Done {

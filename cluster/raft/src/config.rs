@@ -67,8 +67,6 @@ pub struct GroupConfig {
     pub machine: Box<dyn Replicated>,
     /// The files that belong to its snapshots, if it has any.
     pub files: Option<Arc<dyn SnapshotFiles>>,
-    /// The leader's heartbeat interval where a member is of a version that takes no node heartbeats.
-    pub heartbeat: Duration,
     /// Low end of the election timeout; over three heartbeats.
     pub election_min: Duration,
     /// High end of the election timeout; also how long a follower trusts a leader that it does not hear.
@@ -87,7 +85,6 @@ impl GroupConfig {
             log,
             machine,
             files: None,
-            heartbeat: limits::META_HEARTBEAT,
             election_min: limits::META_ELECTION_MIN,
             election_max: limits::META_ELECTION_MAX,
             snapshot_bytes: META_SNAPSHOT_BYTES,
@@ -102,7 +99,6 @@ impl GroupConfig {
             log,
             machine,
             files: None,
-            heartbeat: limits::SHARD_HEARTBEAT,
             election_min: limits::SHARD_ELECTION_MIN,
             election_max: limits::SHARD_ELECTION_MAX,
             snapshot_bytes: SHARD_SNAPSHOT_BYTES,
@@ -111,7 +107,7 @@ impl GroupConfig {
     }
 
     pub(crate) fn times(&self) -> Times {
-        Times { heartbeat: self.heartbeat, election_min: self.election_min, election_max: self.election_max }
+        Times { election_min: self.election_min, election_max: self.election_max }
     }
 
     pub(crate) fn openraft(&self) -> Result<Arc<Config>, StartError> {

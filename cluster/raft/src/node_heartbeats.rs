@@ -14,13 +14,12 @@ use rookery_base::consensus::Flapped;
 use rookery_base::ids::{GroupId, NodeId};
 use rookery_base::rng::SharedRng;
 use rookery_net::Purpose;
-use rookery_proto::raft::{CallKind, ReplyStatus};
+use rookery_proto::raft::CallKind;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use crate::codec::BadBytes;
 use crate::groups::Inner;
-use crate::net::link::CallError;
 use crate::net::wire;
 use crate::pulse::{Claim, Due, Leader, Pulse, Standing, Times};
 
@@ -39,10 +38,10 @@ pub(crate) struct NodeHeartbeats {
     sooner: Notify,
 }
 
-/// What became of a node heartbeat: the groups in which the peer does not follow, or none if it takes no node heartbeats.
+/// What became of a node heartbeat: the groups in which the peer does not follow.
 struct Answer {
     peer: NodeId,
-    strangers: Option<Vec<GroupId>>,
+    strangers: Vec<GroupId>,
 }
 
 type Answers = FuturesUnordered<BoxFuture<'static, Option<Answer>>>;
@@ -191,11 +190,7 @@ fn node_heartbeat(inner: &Inner, peer: NodeId, claims: &[Claim]) -> BoxFuture<'s
     let answering =
         link.call(NO_GROUP, CallKind::NodeHeartbeat, wire::node_heartbeat_to_bytes(inner.me(), claims), false);
     async move {
-        let strangers = match answering.within(ANSWER).await {
-            Ok(body) => Some(wire::strangers_from_bytes(&body).ok()?),
-            Err(CallError::Refused(ReplyStatus::NoGroup, _)) => None,
-            Err(_) => return None,
-        };
+        let strangers = wire::strangers_from_bytes(&answering.within(ANSWER).await.ok()?).ok()?;
         Some(Answer { peer, strangers })
     }
     .boxed()

@@ -101,7 +101,8 @@ struct Group {
     /// Since when it has led, in this term.
     led_since: Moment,
     held: bool,
-    heartbeat: Option<Moment>,
+    /// Whether it has sent a heartbeat since it leads.
+    has_sent: bool,
     /// Since when a heartbeat, proposal or read has waited for the answer of a majority.
     unanswered: Option<Moment>,
     /// The last proposal or read.
@@ -130,8 +131,6 @@ struct Peer {
     answered: Option<Moment>,
     /// When the first node heartbeat since that answer was sent.
     asked: Option<Moment>,
-    /// Whether it takes node heartbeats. None until it answered one.
-    takes_node_heartbeats: Option<bool>,
     gaps: Gaps,
 }
 
@@ -181,7 +180,7 @@ impl Pulse {
             standing: Standing::default(),
             led_since: now,
             held: false,
-            heartbeat: None,
+            has_sent: false,
             unanswered: None,
             used: now,
             handed_over: None,
@@ -205,7 +204,7 @@ impl Pulse {
         let Some(group) = self.groups.get_mut(&group) else { return };
         let before = &group.standing;
         if standing.leads && !(before.leads && before.term == standing.term) {
-            (group.led_since, group.heartbeat, group.held) = (now, None, true);
+            (group.led_since, group.has_sent, group.held) = (now, false, true);
             (group.unanswered, self.calm_from) = (None, now + CALM_AFTER);
         }
         let answered = |sent: Moment| standing.answered.is_some_and(|ago| ago <= now.since(sent));
@@ -245,20 +244,15 @@ impl Pulse {
             if group.standing.leads {
                 let holds = group.holds(self.me, &self.peers, now);
                 let others: Vec<NodeId> = group.standing.members.iter().copied().filter(|id| *id != self.me).collect();
-                let old = holds && others.iter().any(|id| takes_none(&self.peers, *id));
                 let idle = calm && group.unanswered.is_none();
                 let its_turn = if idle { all_heartbeats } else { heartbeats };
-                let late = |last| if old { now.since(last) >= group.times.heartbeat } else { its_turn };
                 // Whoever comes back from a pause learns by a heartbeat whether it still leads.
                 let again = holds && !group.held;
                 group.held = holds;
-                if !others.is_empty() && (again || group.heartbeat.is_none_or(late)) {
-                    group.heartbeat = Some(now);
+                if !others.is_empty() && (again || its_turn || !group.has_sent) {
+                    group.has_sent = true;
                     group.unanswered.get_or_insert(now);
                     due.heartbeats.push(*id);
-                }
-                if let Some(last) = group.heartbeat.filter(|_| old) {
-                    due.next = due.next.min(last + group.times.heartbeat);
                 }
                 if group.handed_over_at().is_some_and(|at| now.since(at) >= group.times.succession(self.far)) {
                     due.step_downs.push((*id, group.standing.term));
@@ -340,20 +334,19 @@ impl Pulse {
         strangers
     }
 
-    /// `peer` answered a node heartbeat; `strangers` are the groups in which it does not follow this node. None if it
-    /// is of a version that takes no node heartbeats. Returns the groups that send a heartbeat.
-    pub(crate) fn answered(&mut self, peer: NodeId, strangers: Option<Vec<GroupId>>, now: Moment) -> Vec<GroupId> {
+    /// `peer` answered a node heartbeat; `strangers` are the groups in which it does not follow this node.
+    /// Returns the groups that send a heartbeat.
+    pub(crate) fn answered(&mut self, peer: NodeId, strangers: Vec<GroupId>, now: Moment) -> Vec<GroupId> {
         let known = self.peers.entry(peer).or_default();
-        if known.is_late(now) || strangers.as_ref().is_none_or(|groups| !groups.is_empty()) {
+        if known.is_late(now) || !strangers.is_empty() {
             self.calm_from = now + CALM_AFTER;
         }
         // A calm node skips every second node heartbeat. The skipped one counts as answered, or a short stall would end
         // its lead.
         let left_out = if now >= self.calm_from { META_NODE_HEARTBEAT * (CALM_FACTOR - 1) } else { Duration::ZERO };
         (known.answered, known.asked) = (Some(now + left_out), None);
-        known.takes_node_heartbeats = Some(strangers.is_some());
         let leads = |id: &GroupId| self.groups.get(id).is_some_and(|group| group.standing.leads);
-        strangers.unwrap_or_default().into_iter().filter(leads).collect()
+        strangers.into_iter().filter(leads).collect()
     }
 
     /// Whether the replica here would have another leader than it has.
@@ -391,10 +384,6 @@ impl Peer {
     fn is_late(&self, now: Moment) -> bool {
         self.asked.is_some_and(|asked| now.since(asked) > PROMPT)
     }
-}
-
-fn takes_none(peers: &BTreeMap<NodeId, Peer>, id: NodeId) -> bool {
-    peers.get(&id).is_some_and(|peer| peer.takes_node_heartbeats == Some(false))
 }
 
 impl Group {

@@ -348,7 +348,6 @@ impl ShardState {
     fn take_filters(&mut self, key: &ClaimKey, filters: Vec<Subscription>) {
         let changes = Vec::from_iter(filters.into_iter().map(|(filter, options)| (filter, Some(options))));
         self.change_subscriptions(key, &changes);
-        self.note_home(key);
     }
 
     /// The old cluster's connections are lost, so the will is due after its delay.

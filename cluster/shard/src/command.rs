@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use rookery_base::consensus::UnknownCommand;
-use rookery_base::ids::{BrokerId, ClientId, Epoch, Incarnation, Nonce, Sequence, SessionId, SessionName};
+use rookery_base::ids::{BrokerId, ClientId, Epoch, Incarnation, Nonce, Sequence, SessionName};
 use rookery_base::level::Level;
 use serde::{Deserialize, Serialize};
 
@@ -284,16 +284,6 @@ pub enum Effect {
         epoch: Epoch,
         /// The session, if it outlives the connection or did so before.
         session: Option<SessionGrant>,
-    },
-    /// Tells the home of a session that the session has ended. If this gets lost, the home keeps the queue until the
-    /// session's expiry time.
-    Discard {
-        /// The client.
-        key: ClaimKey,
-        /// The session.
-        session: SessionId,
-        /// The home, which has its queue.
-        home: Home,
     },
     /// Tells a waiting claimant that it does not get the claim.
     Refuse {

@@ -51,7 +51,6 @@ pub use queues::shared::{Assignment, Settlement, SharedQueue};
 pub use queues::trim::Trim;
 pub use queues::{QueueSpan, QueueUsage};
 pub use sessions::bounds::{Bounded, ShardLimits, Tally};
-pub use sessions::homes::Homeless;
 pub use snapshot::retention_of;
 pub use state::{Held, Revocation, ShardState, ShardView};
 

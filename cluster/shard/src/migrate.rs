@@ -1,4 +1,4 @@
-//! `Import`: takes the queues that homes have kept below level 11 ([how](../../../docs/internals/queue-import.md)).
+//! `Import`: takes the queues that nodes of 0.1.0 have saved ([how](../../../docs/internals/queue-import.md)).
 
 use bytes::Bytes;
 use rookery_base::ids::{GroupId, Incarnation, QueueId, SessionId, SessionName};

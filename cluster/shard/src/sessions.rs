@@ -3,5 +3,5 @@
 pub(crate) mod bounds;
 pub(crate) mod durable;
 pub(crate) mod forget;
-pub(crate) mod homes;
+pub(crate) mod migrate;
 pub(crate) mod roster;

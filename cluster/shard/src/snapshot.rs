@@ -200,7 +200,6 @@ impl ShardState {
         state.restore_notes(notes);
         state.count_all();
         state.count_filters();
-        state.note_all_homes();
         Ok(state)
     }
 }

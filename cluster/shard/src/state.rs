@@ -18,7 +18,6 @@ use crate::queues::filters::{FilterCounts, QueuedFilters};
 use crate::queues::queued::Queued;
 use crate::queues::subscribers::Subscribers;
 use crate::sessions::durable::{Attached, Sessions};
-use crate::sessions::homes::Homeless;
 use crate::worker_api::Owner;
 
 /// The state of one shard. Apply each committed command in log order.
@@ -54,8 +53,6 @@ pub struct ShardState {
     pub(super) filter_counts: FilterCounts,
     /// IDs of all sessions. Derived from `sessions`.
     pub(super) names: OrdSet<SessionId>,
-    /// Sessions that no connection serves and whose home is gone. Derived from `sessions`.
-    pub(super) homeless: Homeless,
     /// Wills that wait for their delay.
     pub(super) due_wills: BTreeMap<ClaimKey, DueWill>,
     /// Shard time at which each of them is due. Derived from `due_wills`.
@@ -182,8 +179,6 @@ pub struct ShardView {
     pub epoch: Epoch,
     /// IDs of all sessions.
     pub sessions: OrdSet<SessionId>,
-    /// Sessions without a connection or a home, with their last home.
-    pub homeless: Homeless,
     /// Wills to be published, each with the epoch of the connection that left it.
     pub firing: OrdMap<(ClaimKey, Epoch), Bytes>,
     /// Hybrid times of these wills, where the message is retained and a worker has chosen its time.
@@ -242,11 +237,11 @@ impl ShardState {
             Command::Release { key, by, epoch } => self.release(&key, by, Some(epoch), None, out),
             Command::Abandon { key, by } => self.release(&key, by, None, None, out),
             Command::Expire { incarnation } => self.expire(incarnation, out),
-            Command::Tick { by, millis } => self.tick(by, millis, u64::MAX, out),
+            Command::Tick { by, millis } => self.tick(by, millis, u64::MAX),
             Command::Numbered(numbered) => self.numbered(numbered, None, out),
             Command::Bounded(bounded) => self.bounded(bounded, out),
             Command::Forget { broker } => self.forget(broker, out),
-            Command::TickAfter { by, millis, timers_set } => self.tick(by, millis, timers_set, out),
+            Command::TickAfter { by, millis, timers_set } => self.tick(by, millis, timers_set),
             Command::Level { to } => {
                 let had_queues = self.has_queues();
                 self.level = self.level.max(to);
@@ -258,7 +253,6 @@ impl ShardState {
                         }
                     }
                     self.count_filters();
-                    self.homeless.clear();
                 }
                 Outcome::Done
             }
@@ -277,7 +271,7 @@ impl ShardState {
             Command::Import(import) => self.import(import, queued, out),
             Command::Partition(key, terms) => self.set_partition(&key, terms),
             Command::EndPartition(key) => self.end_partition(&key),
-            Command::Note(command) => self.apply_to_notes(*command, out).unwrap_or_else(Outcome::Refused),
+            Command::Note(command) => self.apply_to_notes(*command).unwrap_or_else(Outcome::Refused),
         };
         self.sweep_step();
         outcome
@@ -292,7 +286,6 @@ impl ShardState {
             expired: self.expired.clone(),
             epoch: self.last_epoch,
             sessions: self.names.clone(),
-            homeless: self.homeless.clone(),
             firing: self.firing.clone(),
             will_times: self.will_times.clone(),
             events: self.events.unpublished.clone(),

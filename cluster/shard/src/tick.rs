@@ -3,7 +3,7 @@
 use rookery_base::ids::Incarnation;
 use serde::{Deserialize, Serialize};
 
-use super::{ClaimKey, Effect, Outcome, ShardState, TAKEOVER_BURST};
+use super::{ClaimKey, Outcome, ShardState, TAKEOVER_BURST};
 
 /// A timer starts with the next tick. The leader proposes that tick within this fraction (1/8) of the timer's delay.
 const STARTS_WITHIN: u64 = 8;
@@ -23,7 +23,7 @@ impl ShardState {
     /// The first reading of another incarnation adds nothing, because clocks of different nodes cannot be compared:
     /// shard time stands still for one tick when the leader changes. It also stands still while no timer is set; the
     /// next reading then counts as a first one.
-    pub(super) fn tick(&mut self, by: Incarnation, millis: u64, timers_set: u64, out: &mut Vec<Effect>) -> Outcome {
+    pub(super) fn tick(&mut self, by: Incarnation, millis: u64, timers_set: u64) -> Outcome {
         let before = self.time;
         match &mut self.ticker {
             Some((last_by, last)) if *last_by == by => {
@@ -39,7 +39,7 @@ impl ShardState {
             bucket.tokens < TAKEOVER_BURST
         });
         self.fire_overdue();
-        self.end_overdue(out);
+        self.end_overdue();
         if self.buckets.is_empty() && self.next_due().is_none() {
             self.ticker = None;
         }

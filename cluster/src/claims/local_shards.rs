@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use rookery_base::ids::{Epoch, GroupId};
-use rookery_shard::{Homeless, ShardView};
+use rookery_shard::ShardView;
 use rookery_storage::messages::MessageStore;
 use tokio::sync::Notify;
 
@@ -72,11 +72,6 @@ impl LocalShards {
     /// The state of all shards.
     pub(super) fn views(&self) -> Vec<(GroupId, ShardView)> {
         self.0.views.lock().all().map(|(group, view)| (group, view.clone())).collect()
-    }
-
-    /// See [`ShardViews::homeless`].
-    pub(super) fn homeless(&self) -> Vec<(GroupId, Homeless)> {
-        self.0.views.lock().homeless()
     }
 
     /// Waits for updates. Only one task may wait.

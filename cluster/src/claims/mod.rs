@@ -8,10 +8,9 @@
 //! Notices may be lost: revocations are repeated until the claim is released, and waiting claims are proposed again.
 //! All proposals go through numbered streams, one for each shard (R13).
 
-mod handover;
-mod import;
 mod lead;
 mod local_shards;
+mod migrate;
 pub mod protocol;
 mod queries;
 mod streams;
@@ -37,7 +36,6 @@ use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
-pub use self::handover::Rehomed;
 pub use self::local_shards::LocalShards;
 use self::protocol::leader::{self, Leader};
 use self::protocol::notices::NoticeQueues;
@@ -78,7 +76,7 @@ struct Inner {
     shards: LocalShards,
     runtime: Handle,
     ports: RwLock<Vec<Option<SharedWorkerPort>>>,
-    /// Set if shards have the queues.
+    /// Set before the workers start.
     feeds: OnceLock<Feeds>,
     registry: Mutex<Registry>,
     /// Wakes the task that waits for the registry's timer.

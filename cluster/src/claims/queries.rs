@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rookery_base::consensus::ProposeError;
-use rookery_base::ids::{BrokerId, ClientId, Nonce};
+use rookery_base::ids::{BrokerId, ClientId, GroupId, Nonce, SessionId};
 use rookery_base::limits::CLAIM_TIMEOUT;
 use rookery_shard::worker_api::{ClaimEvent, SubscriptionChanges};
 use rookery_shard::{ClaimKey, Claimant, Outcome, Proposal};
@@ -77,9 +77,32 @@ impl Claims {
     /// Waits until all nodes have this version of the filters of the client's shard. `None` at the timeout.
     async fn await_filters(&self, key: &ClaimKey, version: u64) -> Option<Outcome> {
         let shard = self.0.meta.group_of(key.broker, &key.client);
-        // Before the switch to queues has ended, no node has the filters of any shard.
+        // A node without workers has no filters.
         let Some(feeds) = self.0.feeds.get() else { return Some(Outcome::Done) };
         feeds.await_filters(shard, version).await.then_some(Outcome::Done)
+    }
+
+    /// Those of these sessions that have ended. Asks any replica. It may be behind, but a session that has ended for one replica has ended.
+    pub async fn ask_ended(&self, group: GroupId, names: Vec<SessionId>) -> Option<Vec<SessionId>> {
+        if let Some(ended) = self.ended_here(group, &names) {
+            return Some(ended);
+        }
+        for node in self.0.meta.replicas(group).into_iter().filter(|node| *node != self.0.node) {
+            if let Ok(ended) = self.0.control.ended(node, group, names.clone()).await {
+                return Some(ended);
+            }
+        }
+        None
+    }
+
+    /// `None` if this node has no replica of `group`, or one that applies nothing any more.
+    pub(super) fn ended_here(&self, group: GroupId, names: &[SessionId]) -> Option<Vec<SessionId>> {
+        let placed = self.0.meta.replicas(group).contains(&self.0.node);
+        if !placed || self.0.consensus.status(group).stopped.is_some() {
+            return None;
+        }
+        let view = self.0.shards.view(group)?;
+        Some(names.iter().copied().filter(|name| view.is_over(*name)).collect())
     }
 
     /// Proposes something to the shard of `key`, in this node's stream, and waits for the outcome.

@@ -17,7 +17,7 @@ use rookery_base::ids::{
 };
 use rookery_base::level::Level;
 use rookery_shard::ShardLimits;
-use rookery_shard::worker_api::{ClaimEvent, ClaimRequest, ClusterEvent, Home, Leave, WorkerPort};
+use rookery_shard::worker_api::{ClaimEvent, ClaimRequest, ClusterEvent, Leave, WorkerPort};
 use rookery_storage::messages::{Budget, MessageStore};
 use tokio::sync::{mpsc, watch};
 
@@ -360,15 +360,6 @@ impl ControlClient for Network {
         .boxed()
     }
     fn wait_applied(&self, node: NodeId, _: LogIndex, _: Duration) -> BoxFuture<'_, Result<Incarnation, ControlError>> {
-        async move { self.to(node).await?.0.incarnation().ok_or(ControlError::Unreachable) }.boxed()
-    }
-    fn drain(
-        &self,
-        node: NodeId,
-        _: BrokerId,
-        _: Home,
-        _: Duration,
-    ) -> BoxFuture<'_, Result<Incarnation, ControlError>> {
         async move { self.to(node).await?.0.incarnation().ok_or(ControlError::Unreachable) }.boxed()
     }
 }

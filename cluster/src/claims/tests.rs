@@ -364,23 +364,6 @@ async fn a_node_with_a_stuck_worker_loses_its_lease() {
     assert_eq!(two.meta.live().len(), 1, "and registers no other incarnation");
 }
 
-/// A node deletes a saved session that the shard does not keep.
-#[tokio::test(start_paused = true)]
-async fn a_node_whose_lease_has_ended_is_not_told_that_a_session_has_ended() {
-    let world = World::new();
-    let (_one, two) = (Node::start(&world, 1).await, Node::start(&world, 2).await);
-    let session = rookery_shard::worker_api::KeptSession {
-        broker: BROKER,
-        client: "c".into(),
-        session: rookery_base::ids::SessionId(1),
-    };
-    let home = rookery_shard::worker_api::Home { incarnation: two.lease.incarnation().unwrap(), worker: WorkerId(0) };
-    two.lease.stop();
-    assert_eq!(two.sessions.rehome(&session, None, home).await, super::Rehomed::NotKept);
-    tokio::time::sleep(4 * LEASE).await;
-    assert_eq!(two.sessions.rehome(&session, None, home).await, super::Rehomed::Unknown);
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_change_is_applied_by_every_node_whose_lease_has_not_ended() {
     let world = World::new();

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use rookery_base::clock::UnixMillis;
 use rookery_base::ids::{Epoch, NodeId, PushId};
 use rookery_base::limits::MAX_GRPC_MESSAGE_BYTES;
-use rookery_net::Purpose;
+use rookery_net::{Purpose, SharedPeers};
 use rookery_proto::control as wire;
 use rookery_proto::control::clients_request::Asked;
 use rookery_proto::control::control_client::ControlClient as Client;
@@ -16,28 +16,26 @@ use rookery_shard::worker_api::{
 };
 use tonic::{Request, Status};
 
+use super::ControlError;
 use super::grpc::broker_from_wire;
-use super::{ControlError, Handover};
 
-impl Handover {
-    /// Asks `node` about its clients.
-    ///
-    /// # Errors
-    /// The node does not answer in time, or runs a version without this call.
-    pub async fn clients(
-        &self,
-        node: NodeId,
-        asked: &ClientsAsked,
-        within: Duration,
-    ) -> Result<ClientsFound, ControlError> {
-        let channel = self.peers.channel(node, Purpose::Control).ok_or(ControlError::Unreachable)?;
-        let mut client = Client::new(channel).max_decoding_message_size(MAX_GRPC_MESSAGE_BYTES);
-        let failed = |status: Status| ControlError::Status(status.message().to_owned());
-        match tokio::time::timeout(within, client.clients(Request::new(asked_to_wire(asked)))).await {
-            Ok(Ok(answer)) => found_from_wire(node, answer.into_inner()).map_err(failed),
-            Ok(Err(status)) => Err(failed(status)),
-            Err(_) => Err(ControlError::Unreachable),
-        }
+/// Asks `node` about its clients.
+///
+/// # Errors
+/// The node does not answer in time, or runs a version without this call.
+pub async fn clients_of(
+    peers: &SharedPeers,
+    node: NodeId,
+    asked: &ClientsAsked,
+    within: Duration,
+) -> Result<ClientsFound, ControlError> {
+    let channel = peers.channel(node, Purpose::Control).ok_or(ControlError::Unreachable)?;
+    let mut client = Client::new(channel).max_decoding_message_size(MAX_GRPC_MESSAGE_BYTES);
+    let failed = |status: Status| ControlError::Status(status.message().to_owned());
+    match tokio::time::timeout(within, client.clients(Request::new(asked_to_wire(asked)))).await {
+        Ok(Ok(answer)) => found_from_wire(node, answer.into_inner()).map_err(failed),
+        Ok(Err(status)) => Err(failed(status)),
+        Err(_) => Err(ControlError::Unreachable),
     }
 }
 

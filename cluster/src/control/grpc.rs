@@ -16,7 +16,7 @@ use rookery_shard::{ClaimKey, Claimant, Refusal};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
-use super::{ControlClient, ControlError, Notice, NoticeKind, handover};
+use super::{ControlClient, ControlError, Notice, NoticeKind};
 use crate::leases::{Renewal, Verdict};
 
 /// Time limit for a short call: the same as for a lease renewal.
@@ -95,12 +95,8 @@ impl ControlClient for GrpcControl {
                 broker: bytes::Bytes::copy_from_slice(&broker.0.to_be_bytes()),
                 filters: filters.iter().map(|filter| filter.to_string()).collect(),
             };
-            match self.client(node)?.count_subscribers(within(message, CALL_TIMEOUT)).await {
-                Ok(answer) => Ok(answer.into_inner().subscribers),
-                // A node of an earlier version does not know this call, and limits only its own subscribers.
-                Err(status) if status.code() == Code::Unimplemented => Ok(Vec::new()),
-                Err(status) => Err(failed(status)),
-            }
+            let answer = self.client(node)?.count_subscribers(within(message, CALL_TIMEOUT)).await.map_err(failed)?;
+            Ok(answer.into_inner().subscribers)
         })
     }
 
@@ -121,20 +117,6 @@ impl ControlClient for GrpcControl {
         Box::pin(async move {
             let message = wire::WaitAppliedRequest { index: index.0 };
             let answer = self.client(node)?.wait_applied(within(message, limit)).await.map_err(failed)?;
-            incarnation_from_wire(answer.into_inner().incarnation).map_err(failed)
-        })
-    }
-
-    fn drain(
-        &self,
-        node: NodeId,
-        broker: BrokerId,
-        home: Home,
-        limit: Duration,
-    ) -> BoxFuture<'_, Result<Incarnation, ControlError>> {
-        Box::pin(async move {
-            let message = handover::drain_to_wire(broker, home);
-            let answer = self.client(node)?.drain(within(message, limit)).await.map_err(failed)?;
             incarnation_from_wire(answer.into_inner().incarnation).map_err(failed)
         })
     }
@@ -204,7 +186,6 @@ pub(super) fn notice_to_wire(notice: &Notice) -> wire::Notice {
             (Kind::Full, Epoch(0))
         }
         NoticeKind::Refused(Refusal::Outdated) => (Kind::Outdated, Epoch(0)),
-        NoticeKind::Discard { .. } => (Kind::Discard, Epoch(0)),
     };
     let session = match notice.kind {
         NoticeKind::Granted { session: Some(grant), .. } => Some(wire::Session {
@@ -213,9 +194,6 @@ pub(super) fn notice_to_wire(notice: &Notice) -> wire::Notice {
             home: grant.home.map(|home| incarnation_to_wire(home.incarnation)),
             worker: grant.home.map_or(0, |home| u32::from(home.worker.0)),
         }),
-        NoticeKind::Discard { session, worker } => {
-            Some(wire::Session { id: session.0, present: false, home: None, worker: u32::from(worker.0) })
-        }
         _ => None,
     };
     wire::Notice {
@@ -229,7 +207,7 @@ pub(super) fn notice_to_wire(notice: &Notice) -> wire::Notice {
     }
 }
 
-fn session_from_wire(session: wire::Session) -> Result<(SessionGrant, WorkerId), Status> {
+fn session_from_wire(session: wire::Session) -> Result<SessionGrant, Status> {
     let worker = u16::try_from(session.worker).map_err(|_| Status::invalid_argument("a worker id has 16 bits"))?;
     let worker = WorkerId(worker);
     let home = session
@@ -237,7 +215,13 @@ fn session_from_wire(session: wire::Session) -> Result<(SessionGrant, WorkerId),
         .map(|incarnation| incarnation_from_wire(Some(incarnation)))
         .transpose()?
         .map(|incarnation| Home { incarnation, worker });
-    Ok((SessionGrant { id: SessionId(session.id), present: session.present, home }, worker))
+    Ok(SessionGrant { id: SessionId(session.id), present: session.present, home })
+}
+
+/// Skips the notices with which a leader of 0.2.0 tells a worker of 0.1.0 to discard a session.
+pub(super) fn notices_from_wire(request: wire::NotifyRequest) -> Result<Vec<Notice>, Status> {
+    let notices = request.notices.into_iter().filter(|notice| notice.kind() != wire::notice::Kind::Discard);
+    notices.map(notice_from_wire).collect()
 }
 
 pub(super) fn notice_from_wire(notice: wire::Notice) -> Result<Notice, Status> {
@@ -245,18 +229,14 @@ pub(super) fn notice_from_wire(notice: wire::Notice) -> Result<Notice, Status> {
     let epoch = Epoch(notice.epoch);
     let session = notice.session.map(session_from_wire).transpose()?;
     let kind = match notice.kind.try_into().unwrap_or(Kind::Unspecified) {
-        Kind::Granted => NoticeKind::Granted { epoch, session: session.map(|(grant, _)| grant) },
-        Kind::Discard => {
-            let (grant, worker) = session.ok_or_else(|| Status::invalid_argument("the session is missing"))?;
-            NoticeKind::Discard { session: grant.id, worker }
-        }
+        Kind::Granted => NoticeKind::Granted { epoch, session },
         Kind::Revoked => NoticeKind::Revoked { epoch },
         Kind::Superseded => NoticeKind::Refused(Refusal::Superseded),
         Kind::TooFast => NoticeKind::Refused(Refusal::TooFast),
         Kind::Expired => NoticeKind::Refused(Refusal::Expired),
         Kind::Full => NoticeKind::Refused(Refusal::QuotaExceeded),
         Kind::Outdated => NoticeKind::Refused(Refusal::Outdated),
-        Kind::Unspecified => return Err(Status::invalid_argument("the notice has an unknown kind")),
+        Kind::Unspecified | Kind::Discard => return Err(Status::invalid_argument("the notice has an unknown kind")),
     };
     let to = Claimant { incarnation: incarnation_from_wire(notice.to)?, nonce: Nonce(notice.nonce) };
     let key = ClaimKey { broker: broker_from_wire(&notice.broker)?, client: notice.client.into() };
@@ -284,7 +264,6 @@ mod tests {
                 epoch: Epoch(4),
                 session: Some(SessionGrant { id: SessionId(2), present: false, home: None }),
             },
-            NoticeKind::Discard { session: SessionId(5), worker: WorkerId(1) },
             NoticeKind::Revoked { epoch: Epoch(5) },
             NoticeKind::Refused(Refusal::Superseded),
             NoticeKind::Refused(Refusal::TooFast),
@@ -295,7 +274,9 @@ mod tests {
         for kind in kinds {
             let key = ClaimKey { broker: BrokerId(u128::MAX - 1), client: "c".into() };
             let notice = Notice { to: Claimant { incarnation, nonce: Nonce(8) }, key, kind };
-            assert_eq!(notice_from_wire(notice_to_wire(&notice)).ok(), Some(notice));
+            let discard = wire::Notice { kind: wire::notice::Kind::Discard.into(), ..notice_to_wire(&notice) };
+            let request = wire::NotifyRequest { notices: vec![discard, notice_to_wire(&notice)] };
+            assert_eq!(notices_from_wire(request).ok(), Some(vec![notice]));
         }
     }
 

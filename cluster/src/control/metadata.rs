@@ -14,7 +14,6 @@ use rookery_base::ids::{BrokerId, CellId, GroupId, Incarnation, IncarnationNumbe
 use rookery_base::level::Level;
 use rookery_metadata::{CommandBody, HomeChange, Metadata, NodeCard, Outcome, State};
 use rookery_shard::ShardLimits;
-use tokio::sync::watch;
 
 use super::MetaPort;
 
@@ -28,8 +27,6 @@ pub struct NodeMetadata {
     card: NodeCard,
     begin: Begin,
     offers: Mutex<Offers>,
-    /// See [`NodeMetadata::register_before_catching_up`].
-    early: watch::Sender<bool>,
 }
 
 /// Records on disk, before it returns, that the node is about to register. Gets the last incarnation in the metadata
@@ -71,8 +68,8 @@ impl Offers {
 impl NodeMetadata {
     /// The port of `node`, which registers with `card` after it has called `begin`.
     pub fn new(metadata: Metadata, node: NodeId, card: NodeCard, begin: Begin) -> Self {
-        let (cell, leases, early) = (CellId::CLUSTER, metadata.clone(), watch::Sender::new(false));
-        Self { cell, metadata, leases, node, card, begin, offers: Mutex::default(), early }
+        let leases = metadata.clone();
+        Self { cell: CellId::CLUSTER, metadata, leases, node, card, begin, offers: Mutex::default() }
     }
 
     /// The port of `node` in its home.
@@ -84,23 +81,6 @@ impl NodeMetadata {
     fn applied_in(&self, view: &State) -> LogIndex {
         let of_home = if self.cell == CellId::CLUSTER { 0 } else { view.leases(self.cell).applied().0 };
         LogIndex(view.applied().0 + of_home)
-    }
-
-    /// Whether this node may register before it has the metadata. A leader of release 0.1.0 or earlier sends the metadata
-    /// only to nodes that have registered.
-    pub fn register_before_catching_up(&self, early: bool) {
-        self.early.send_replace(early);
-    }
-
-    /// Reads the current metadata before this node registers. The read succeeds only if the leader can replicate to this
-    /// node. That check comes first because revocations wait for every registered node.
-    async fn caught_up(&self) -> Result<Arc<State>, ProposeError> {
-        let mut early = self.early.subscribe();
-        tokio::select! {
-            biased;
-            read = self.leases.read() => read,
-            _ = early.wait_for(|early| *early) => Ok(self.metadata.view()),
-        }
     }
 
     async fn begin(&self, last: IncarnationNumber, next: IncarnationNumber) -> Result<(), ProposeError> {
@@ -201,7 +181,9 @@ impl MetaPort for NodeMetadata {
 
     fn register(&self) -> BoxFuture<'_, Result<Incarnation, ProposeError>> {
         async move {
-            let view = self.caught_up().await?;
+            // The read succeeds only if the leader can replicate to this node. That check comes first, because
+// revocations wait for every registered node.
+let view = self.leases.read().await?;
             let known = view.leases(self.cell).node(self.node);
             if known.is_none() && self.cell != CellId::CLUSTER {
                 self.propose(CommandBody::Home(HomeChange::Enrol(self.node))).await?;

@@ -3,28 +3,24 @@
 
 mod census;
 mod clients;
-mod copies;
-pub mod drain;
 mod everywhere;
 pub mod fuzz;
 mod grpc;
-mod handover;
 mod metadata;
 mod ports;
 mod readiness;
 mod service;
 
 pub use census::subscribers_elsewhere;
-pub use copies::SessionCopies;
-pub use drain::{drain, drain_at_last};
+pub use clients::clients_of;
 pub use everywhere::{NotEverywhere, await_everywhere};
 pub use grpc::GrpcControl;
-pub use handover::Handover;
 pub use metadata::{Begin, NodeMetadata};
 pub use ports::{
-    AppliedPort, ClaimsPort, ControlClient, ControlError, KeptSessions, MetaPort, Notice, NoticeKind, SessionReply,
-    SharedControl, SharedMeta, SubscribersPort,
+    AppliedPort, ClaimsPort, ControlClient, ControlError, MetaPort, Notice, NoticeKind, SharedControl, SharedMeta,
+    StatusPort, SubscribersPort,
 };
+pub use readiness::is_ready_for;
 pub use service::ControlService;
 
 /// Bytes of notices in one message. Much less than `limits::MAX_GRPC_MESSAGE_BYTES`.

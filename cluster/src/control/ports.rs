@@ -3,16 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use rookery_base::consensus::{BoxFuture, ProposeError};
-use rookery_base::ids::{BrokerId, CellId, Epoch, GroupId, Incarnation, LogIndex, NodeId, SessionId, WorkerId};
+use rookery_base::ids::{BrokerId, CellId, Epoch, GroupId, Incarnation, LogIndex, NodeId, SessionId};
 use rookery_base::level::Level;
-use rookery_shard::worker_api::{
-    ClientsAsked, ClientsFound, Home, SessionAsked, SessionGrant, SessionOffer, Subscription,
-};
+use rookery_shard::worker_api::{ClientsAsked, ClientsFound, SessionGrant};
 use rookery_shard::{ClaimKey, Claimant, Refusal, ShardLimits};
 
-use super::SessionCopies;
 use crate::leases::{Renewal, Verdict};
 
 /// What leases, claims and placement need of the metadata. Except for `deleted`, reads use the state that this node has
@@ -95,13 +91,6 @@ pub enum NoticeKind {
     },
     /// The waiting connection does not get the claim.
     Refused(Refusal),
-    /// The worker must delete what it keeps of a session. `to` names only the incarnation, and no connection.
-    Discard {
-        /// The session.
-        session: SessionId,
-        /// The worker.
-        worker: WorkerId,
-    },
 }
 
 /// Takes calls of other nodes for this node's connections and replicas. Nothing here blocks.
@@ -147,56 +136,14 @@ pub trait ControlClient: Send + Sync + 'static {
         index: LogIndex,
         within: Duration,
     ) -> BoxFuture<'_, Result<Incarnation, ControlError>>;
-    /// Waits until the workers of `node` have handed their messages of `broker` over to `home`, and gives its
-    /// incarnation.
-    fn drain(
-        &self,
-        node: NodeId,
-        broker: BrokerId,
-        home: Home,
-        within: Duration,
-    ) -> BoxFuture<'_, Result<Incarnation, ControlError>>;
 }
 
-/// A home's answer to a request for a session.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum SessionReply {
-    /// Its subscriptions. The home keeps the session.
-    Subscriptions(Vec<Subscription>),
-    /// Its queue and in-flight messages, encoded by the broker. The home has given the session away.
-    State(Bytes),
-    /// The home does not have the session.
-    Gone,
-    /// The worker is the session's home, but still waits for its queue, which was last at this other worker.
-    Awaits(Home),
-    /// The session has served a later claim than the one that asks.
-    Superseded,
-}
-
-/// The sessions that this node's workers keep, and their messages for sessions elsewhere.
-pub trait KeptSessions: Send + Sync + 'static {
-    /// Passes the request to `worker`. `None` if the worker cannot answer now.
-    fn asked(&self, worker: WorkerId, asked: SessionAsked) -> BoxFuture<'_, Option<SessionReply>>;
-    /// Another node offers sessions. Returns, for each session, whether a local worker has become the home and fetches
-    /// the missing state.
-    fn offered(&self, offers: Vec<SessionOffer>) -> BoxFuture<'_, Vec<bool>> {
-        Box::pin(async move { vec![false; offers.len()] })
-    }
-    /// Copies some sessions, beginning at the given position. `None` if the workers cannot answer now.
-    fn copied(&self, _after: Bytes) -> BoxFuture<'_, Option<SessionCopies>> {
-        Box::pin(async { None })
-    }
+/// What this node tells other nodes about itself.
+pub trait StatusPort: Send + Sync + 'static {
     /// Answers an administrator. `None` if the workers cannot answer now.
-    fn clients(&self, _asked: ClientsAsked) -> BoxFuture<'_, Option<ClientsFound>> {
-        Box::pin(async { None })
-    }
+    fn clients(&self, asked: ClientsAsked) -> BoxFuture<'_, Option<ClientsFound>>;
     /// The highest level to which the cluster may rise for `incarnation`. `None` if that is not this node's.
-    fn ready_for(&self, _incarnation: Incarnation) -> Option<Level> {
-        None
-    }
-    /// Waits until all workers except `home` have handed their messages of `broker` over to `home`. False if one
-    /// cannot.
-    fn drained(&self, broker: BrokerId, home: Home) -> BoxFuture<'_, bool>;
+    fn ready_for(&self, incarnation: Incarnation) -> Option<Level>;
 }
 
 /// The subscribers of this node's workers.

@@ -10,11 +10,9 @@ use rookery_proto::control::control_server::{Control, ControlServer};
 use tonic::service::RoutesBuilder;
 use tonic::{Request, Response, Status};
 
-use super::grpc::{broker_from_wire, incarnation_from_wire, incarnation_to_wire, notice_from_wire, verdict_to_wire};
+use super::grpc::{broker_from_wire, incarnation_from_wire, incarnation_to_wire, notices_from_wire, verdict_to_wire};
 use super::ports::until;
-use super::{
-    AppliedPort, ClaimsPort, KeptSessions, SessionReply, SharedMeta, SubscribersPort, census, clients, copies, handover,
-};
+use super::{AppliedPort, ClaimsPort, SharedMeta, StatusPort, SubscribersPort, census, clients};
 use crate::leases::Renewal;
 use crate::leases::driver::Lease;
 
@@ -24,7 +22,7 @@ pub struct ControlService {
     sessions: Arc<dyn ClaimsPort>,
     meta: SharedMeta,
     applied: Arc<dyn AppliedPort>,
-    kept: Arc<dyn KeptSessions>,
+    status: Arc<dyn StatusPort>,
     subscribers: Arc<dyn SubscribersPort>,
 }
 
@@ -35,10 +33,10 @@ impl ControlService {
         sessions: Arc<dyn ClaimsPort>,
         meta: SharedMeta,
         applied: Arc<dyn AppliedPort>,
-        kept: Arc<dyn KeptSessions>,
+        status: Arc<dyn StatusPort>,
         subscribers: Arc<dyn SubscribersPort>,
     ) -> Self {
-        Self { lease, sessions, meta, applied, kept, subscribers }
+        Self { lease, sessions, meta, applied, status, subscribers }
     }
 
     /// Adds the gRPC service to those of the peer server.
@@ -74,70 +72,14 @@ impl Control for ControlService {
 
     async fn notify(&self, request: Request<wire::NotifyRequest>) -> Result<Response<wire::NotifyResponse>, Status> {
         peer(&request)?;
-        let notices = request.into_inner().notices.into_iter().map(notice_from_wire).collect::<Result<_, _>>()?;
+        let notices = notices_from_wire(request.into_inner())?;
         self.sessions.notices(notices);
         Ok(Response::new(wire::NotifyResponse {}))
     }
 
-    type FetchSessionStream = handover::Pieces;
-
-    async fn fetch_session(
-        &self,
-        request: Request<wire::FetchSessionRequest>,
-    ) -> Result<Response<Self::FetchSessionStream>, Status> {
-        peer(&request)?;
-        let (home, asked) = handover::asked_from_wire(request.into_inner())?;
-        let reply = match self.lease.incarnation() {
-            Some(incarnation) if incarnation == home.incarnation => {
-                let reply = self.kept.asked(home.worker, asked).await;
-                reply.ok_or_else(|| Status::unavailable("the worker cannot answer now; try again"))?
-            }
-            _ => SessionReply::Gone,
-        };
-        Ok(Response::new(handover::pieces(reply)))
-    }
-
-    async fn offer_sessions(
-        &self,
-        request: Request<wire::OfferSessionsRequest>,
-    ) -> Result<Response<wire::OfferSessionsResponse>, Status> {
-        peer(&request)?;
-        let offers = request
-            .into_inner()
-            .sessions
-            .into_iter()
-            .map(handover::offers::from_wire)
-            .collect::<Result<Vec<_>, _>>()?;
-        Ok(Response::new(wire::OfferSessionsResponse { taken: self.kept.offered(offers).await }))
-    }
-
-    async fn drain(&self, request: Request<wire::DrainRequest>) -> Result<Response<wire::DrainResponse>, Status> {
-        peer(&request)?;
-        let (broker, home) = handover::drain_from_wire(request.into_inner())?;
-        // Read before the wait: this answer does not cover what a later incarnation publishes.
-        let incarnation =
-            self.lease.incarnation().ok_or_else(|| Status::unavailable("this node has not registered yet"))?;
-        if !self.kept.drained(broker, home).await {
-            return Err(Status::unavailable("a worker cannot answer now; try again"));
-        }
-        Ok(Response::new(wire::DrainResponse { incarnation: Some(incarnation_to_wire(incarnation)) }))
-    }
-
-    type CopySessionsStream = copies::Pieces;
-
-    async fn copy_sessions(
-        &self,
-        request: Request<wire::CopySessionsRequest>,
-    ) -> Result<Response<Self::CopySessionsStream>, Status> {
-        peer(&request)?;
-        let copies = self.kept.copied(request.into_inner().after).await;
-        let copies = copies.ok_or_else(|| Status::unavailable("the workers cannot answer now; try again"))?;
-        Ok(Response::new(copies::pieces(&copies)))
-    }
-
     async fn clients(&self, request: Request<wire::ClientsRequest>) -> Result<Response<wire::ClientsResponse>, Status> {
         peer(&request)?;
-        let found = self.kept.clients(clients::asked_from_wire(request.into_inner())?).await;
+        let found = self.status.clients(clients::asked_from_wire(request.into_inner())?).await;
         let found = found.ok_or_else(|| Status::unavailable("the workers cannot answer now; try again"))?;
         Ok(Response::new(clients::found_to_wire(found)))
     }
@@ -147,7 +89,7 @@ impl Control for ControlService {
         request: Request<wire::ReadyLevelRequest>,
     ) -> Result<Response<wire::ReadyLevelResponse>, Status> {
         peer(&request)?;
-        let level = self.kept.ready_for(incarnation_from_wire(request.into_inner().incarnation)?);
+        let level = self.status.ready_for(incarnation_from_wire(request.into_inner().incarnation)?);
         Ok(Response::new(wire::ReadyLevelResponse { level: level.map_or(0, |level| level.0.into()) }))
     }
 
@@ -213,33 +155,24 @@ pub(crate) async fn applied(meta: &SharedMeta, workers: &dyn AppliedPort, index:
 #[cfg(test)]
 mod tests {
     use rookery_base::consensus::BoxFuture;
-    use rookery_base::ids::{BrokerId, Epoch, Incarnation, IncarnationNumber, SessionId, WorkerId};
-    use rookery_shard::worker_api::{Home, SessionAsked};
+    use rookery_base::ids::{BrokerId, Epoch, Incarnation, IncarnationNumber};
+    use rookery_base::level::Level;
+    use rookery_shard::worker_api::{ClientsAsked, ClientsFound};
     use tonic::Code;
     use wire::renew_lease_response::Verdict;
 
     use super::*;
     use crate::claims::testing::{ImmediateWorkers, Node, World};
 
-    /// Keeps session 5 at worker 2.
     struct Nothing;
 
-    impl KeptSessions for Nothing {
-        fn asked(&self, worker: WorkerId, asked: SessionAsked) -> BoxFuture<'_, Option<SessionReply>> {
-            let here = worker == WorkerId(2) && asked.session == SessionId(5);
-            let awaited = Home { incarnation: Incarnation::default(), worker: WorkerId(3) };
-            let reply = match (here, asked.take) {
-                _ if asked.epoch == Epoch(1) => SessionReply::Superseded,
-                _ if asked.epoch == Epoch(2) => SessionReply::Awaits(awaited),
-                (false, _) => SessionReply::Gone,
-                (true, false) => SessionReply::Subscriptions(vec![("a/+".into(), 7)]),
-                (true, true) => SessionReply::State(vec![3; 3 << 20].into()),
-            };
-            Box::pin(async move { Some(reply) })
+    impl StatusPort for Nothing {
+        fn clients(&self, _: ClientsAsked) -> BoxFuture<'_, Option<ClientsFound>> {
+            Box::pin(async { None })
         }
 
-        fn drained(&self, _: BrokerId, home: Home) -> BoxFuture<'_, bool> {
-            Box::pin(async move { home.worker == WorkerId(2) })
+        fn ready_for(&self, _: Incarnation) -> Option<Level> {
+            None
         }
     }
 
@@ -267,47 +200,6 @@ mod tests {
         assert_eq!(two.lease.incarnation(), Some(next));
         assert_eq!(early.await.ok(), Some(vec![1, 3]));
         assert_eq!(count(3, next).await.map_err(|status| status.code()), Err(Code::PermissionDenied));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_session_is_given_by_the_incarnation_that_keeps_it() {
-        let world = World::new();
-        let one = Node::start(&world, 1).await;
-        let it = service(&one);
-        let incarnation = one.lease.incarnation().expect("an incarnation");
-        let fetch_by = async |home: Home, session: u64, take: bool, epoch: u64| {
-            let (session, epoch) = (SessionId(session), Epoch(epoch));
-            let asked = SessionAsked { broker: BrokerId(9), client: "c".into(), session, take, epoch, by: None };
-            let request = from(2, handover::asked_to_wire(home, &asked));
-            handover::gather(it.fetch_session(request).await.expect("answers").into_inner()).await
-        };
-        let fetch = async |home, session, take| fetch_by(home, session, take, 7).await;
-        let home = Home { incarnation, worker: WorkerId(2) };
-        let awaited = Home { incarnation: Incarnation::default(), worker: WorkerId(3) };
-        assert_eq!(fetch_by(home, 5, true, 1).await.ok(), Some(SessionReply::Superseded));
-        assert_eq!(fetch_by(home, 5, true, 2).await.ok(), Some(SessionReply::Awaits(awaited)));
-        assert_eq!(fetch(home, 5, false).await.ok(), Some(SessionReply::Subscriptions(vec![("a/+".into(), 7)])));
-        assert_eq!(fetch(home, 5, true).await.ok(), Some(SessionReply::State(vec![3; 3 << 20].into())));
-        assert_eq!(fetch(home, 6, true).await.ok(), Some(SessionReply::Gone));
-        let earlier = Home { incarnation: Incarnation { number: IncarnationNumber(0), ..incarnation }, ..home };
-        assert_eq!(fetch(earlier, 5, true).await.ok(), Some(SessionReply::Gone));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_node_says_under_which_incarnation_it_has_handed_over_what_it_had() {
-        let world = World::new();
-        let one = Node::start(&world, 1).await;
-        let it = service(&one);
-        let incarnation = Incarnation { node: NodeId(2), number: IncarnationNumber(4) };
-        let drain = async |worker| {
-            let home = Home { incarnation, worker: WorkerId(worker) };
-            it.drain(from(2, handover::drain_to_wire(BrokerId(9), home)))
-                .await
-                .map(|reply| reply.into_inner().incarnation)
-        };
-        let answered = drain(2).await.ok().and_then(|incarnation| incarnation_from_wire(incarnation).ok());
-        assert_eq!(answered, one.lease.incarnation());
-        assert_eq!(drain(3).await.map_err(|status| status.code()).err(), Some(Code::Unavailable));
     }
 
     #[tokio::test(start_paused = true)]

@@ -168,13 +168,8 @@ fn step(exchange: &mut Exchange, input: Input) -> Result<Vec<Output>, String> {
 /// number of answers that were used.
 ///
 /// Each answer is used once, so this ends.
-pub fn copied(
-    store: &Store,
-    digests: &[proto::RetainedDigestsReply],
-    records: &[proto::RetainedRecordsReply],
-    ranges: &[proto::RetainedRangesReply],
-) -> usize {
-    let (mut digests, mut records, mut ranges) = (digests.iter(), records.iter(), ranges.iter());
+pub fn copied(store: &Store, digests: &[proto::RetainedDigestsReply], ranges: &[proto::RetainedRangesReply]) -> usize {
+    let (mut digests, mut ranges) = (digests.iter(), ranges.iter());
     let (mut comparison, mut ask) = Comparison::begin();
     let mut taken = 0;
     loop {
@@ -184,19 +179,12 @@ pub fn copied(
                 store.meet(&retained::peer_time(reply));
                 let theirs: Option<Vec<_>> = reply.brokers.iter().map(retained::digests_of).collect();
                 let Some(theirs) = theirs else { return taken };
-                comparison.use_ranges(reply.ranges);
                 comparison.on_digests(&theirs, reply.more, reply.sound, |broker| store.digests_of(broker))
             }
             Ask::Ranges(broker, _) => {
                 let next = ranges.next().and_then(|it| retained::on_ranges(store, &mut comparison, broker, it.clone()));
                 let Some(next) = next else { return taken };
                 next
-            }
-            Ask::Records { broker, .. } => {
-                let Some(reply) = records.next() else { return taken };
-                let writes = reply.records.iter().cloned().map(|record| wire::parse_record(broker, record));
-                let writes: Vec<Write> = writes.collect();
-                comparison.on_records(store.copy(&writes), Some(reply.next.clone()).filter(|next| !next.is_empty()))
             }
         };
         taken += 1;

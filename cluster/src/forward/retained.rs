@@ -45,16 +45,8 @@ pub(super) struct Retained {
     news: Notify,
     /// Notified when this node must compare its table with all peers again.
     again: Notify,
-    clocks: Mutex<Clocks>,
-}
-
-/// Live peers whose wall clock differs too much from this node's.
-#[derive(Default)]
-struct Clocks {
-    /// The difference exceeds `limits::CLOCKS_APART`.
-    apart: BTreeSet<NodeId>,
-    /// They run version 0.0.1, and refuse this node's retained messages because their clocks are behind.
-    refuse: BTreeSet<NodeId>,
+    /// Live peers whose wall clock differs from this node's by more than `limits::CLOCKS_APART`.
+    clocks_apart: Mutex<BTreeSet<NodeId>>,
 }
 
 impl Retained {
@@ -66,14 +58,13 @@ impl Retained {
             replicas: RwLock::default(),
             news: Notify::new(),
             again: Notify::new(),
-            clocks: Mutex::default(),
+            clocks_apart: Mutex::default(),
         }
     }
 
-    /// Handles a peer's wall clock. `strict` says that the peer runs version 0.0.1, and refuses messages that are
-    /// ahead of that clock.
-    fn hear_clock(&self, peer: NodeId, theirs: UnixMillis, ours: UnixMillis, strict: bool) {
-        let Clocks { apart, refuse } = &mut *self.clocks.lock();
+    /// Handles a peer's wall clock.
+    fn hear_clock(&self, peer: NodeId, theirs: UnixMillis, ours: UnixMillis) {
+        let mut apart = self.clocks_apart.lock();
         let difference = Duration::from_millis(ours.0.abs_diff(theirs.0));
         if difference <= limits::CLOCKS_APART {
             apart.remove(&peer);
@@ -81,12 +72,6 @@ impl Retained {
             let ahead = ours > theirs;
             tracing::warn!(%peer, ?difference, ahead, "the clocks of this node and a peer differ, so the two nodes disagree about which tokens have expired; set the clocks");
         }
-        if !strict || !self.store.is_ahead_of(theirs) {
-            refuse.remove(&peer);
-        } else if refuse.insert(peer) {
-            tracing::error!(%peer, "the clock of a node with an earlier version is behind; this node refuses retained messages until that node is upgraded or its clock is set");
-        }
-        self.store.set_peers_refuse(!refuse.is_empty());
     }
 
     /// Handles a peer's clocks and state.
@@ -143,11 +128,7 @@ impl Inner {
     pub(super) fn retained_live(&self, live: &BTreeMap<NodeId, IncarnationNumber>) {
         let Some(retained) = &self.retained else { return };
         retained.others_changed(|replication| replication.on_live(&live.keys().copied().collect()));
-        let mut clocks = retained.clocks.lock();
-        clocks.apart.retain(|peer| live.contains_key(peer));
-        clocks.refuse.retain(|peer| live.contains_key(peer));
-        retained.store.set_peers_refuse(!clocks.refuse.is_empty());
-        drop(clocks);
+        retained.clocks_apart.lock().retain(|peer| live.contains_key(peer));
         self.check_retained();
     }
 
@@ -218,10 +199,7 @@ async fn copy(inner: &Inner, retained: &Retained, peer: Incarnation) -> Result<C
                 let request = proto::RetainedDigestsRequest { hello, after: after.map(wire::broker_name) };
                 let reply = within(ANSWER_TIMEOUT, client.retained_digests(request)).await?;
                 let theirs = peer_time(&reply);
-                if reply.wall != 0 {
-                    let (wall, strict) = (UnixMillis(reply.wall), theirs.now.is_none());
-                    retained.hear_clock(peer.node, wall, inner.clock.wall(), strict);
-                }
+                retained.hear_clock(peer.node, UnixMillis(reply.wall), inner.clock.wall());
                 let meeting = retained.meet(peer.node, &theirs, inner.clock.now());
                 inner.check_retained();
                 match meeting {
@@ -235,7 +213,6 @@ async fn copy(inner: &Inner, retained: &Retained, peer: Incarnation) -> Result<C
                 }
                 let theirs: Option<Vec<_>> = reply.brokers.iter().map(digests_of).collect();
                 let theirs = theirs.ok_or_else(|| Status::invalid_argument("the digests are malformed"))?;
-                comparison.use_ranges(reply.ranges);
                 comparison.on_digests(&theirs, reply.more, reply.sound, |broker| store.digests_of(broker))
             }
             Ask::Ranges(broker, ranges) => {
@@ -245,14 +222,6 @@ async fn copy(inner: &Inner, retained: &Retained, peer: Incarnation) -> Result<C
                 let reply = within(RECORDS_TIMEOUT, client.retained_ranges(request)).await?;
                 let next = run_blocking(|| on_ranges(store, &mut comparison, broker, reply));
                 next.ok_or_else(|| Status::invalid_argument("the ranges are malformed"))?
-            }
-            Ask::Records { broker, buckets, after } => {
-                let after = after.unwrap_or_default();
-                let name = Some(wire::broker_name(broker));
-                let request = proto::RetainedRecordsRequest { hello, broker: name, buckets, after };
-                let reply = within(RECORDS_TIMEOUT, client.retained_records(request)).await?;
-                let writes: Vec<Write> = reply.records.into_iter().map(|it| wire::parse_record(broker, it)).collect();
-                comparison.on_records(store.copy(&writes), Some(reply.next).filter(|next| !next.is_empty()))
             }
         };
         if store.is_backlogged() {
@@ -290,11 +259,8 @@ async fn within<T>(
 }
 
 pub(super) fn peer_time(reply: &proto::RetainedDigestsReply) -> PeerTime {
-    let time = |millis: u64| Some(UnixMillis(millis)).filter(|time| time.0 != 0);
-    let now = time(reply.now);
-    // Version 0.0.1 reports neither. While it has all messages, its wall clock is the time.
-    let complete_at = if now.is_some() { reply.complete_at } else { reply.wall * u64::from(!reply.behind) };
-    PeerTime { latest: Time(reply.latest), now, complete_at: time(complete_at), complete: !reply.behind }
+    let complete_at = (reply.complete_at != 0).then_some(UnixMillis(reply.complete_at));
+    PeerTime { latest: Time(reply.latest), now: UnixMillis(reply.now), complete_at, complete: !reply.behind }
 }
 
 pub(super) fn digests_of(broker: &proto::BrokerDigests) -> Option<(BrokerId, Digests)> {
@@ -338,23 +304,6 @@ pub(super) fn digests(
         complete_at: store.complete_at().unwrap_or_default().0,
         ranges: true,
     })
-}
-
-/// Answers a peer's request for records.
-pub(super) async fn records(
-    inner: &Inner,
-    request: Request<proto::RetainedRecordsRequest>,
-) -> Result<proto::RetainedRecordsReply, Status> {
-    let store = admitted(inner, &request, request.get_ref().hello.as_ref())?;
-    let proto::RetainedRecordsRequest { broker, buckets, after, .. } = request.into_inner();
-    let (broker, after, reader) = (named(broker)?, Some(after).filter(|after| !after.is_empty()), store.clone());
-    let (found, next) = blocking_io(move || reader.records(broker, buckets, after.as_deref(), ANSWER)).await?;
-    // This reply cannot say that the store is no longer sound.
-    if store.awaits_repair() {
-        return Err(Status::unavailable("damaged messages are being repaired"));
-    }
-    let records = found.into_iter().map(|(topic, record)| wire::record(topic, record)).collect();
-    Ok(proto::RetainedRecordsReply { records, next: next.unwrap_or_default() })
 }
 
 /// Answers a peer's request for ranges.

@@ -8,7 +8,7 @@ use rookery_base::limits;
 use rookery_proto::forward::forward_server::{Forward, ForwardServer};
 use rookery_proto::forward::{
     Bundle, DataReply, DataRequest, InterestReply, InterestRequest, RetainedDigestsReply, RetainedDigestsRequest,
-    RetainedRangesReply, RetainedRangesRequest, RetainedRecordsReply, RetainedRecordsRequest,
+    RetainedRangesReply, RetainedRangesRequest,
 };
 use tonic::service::RoutesBuilder;
 use tonic::{Request, Response, Status, Streaming};
@@ -75,13 +75,6 @@ impl Forward for ForwardService {
         request: Request<RetainedDigestsRequest>,
     ) -> Result<Response<RetainedDigestsReply>, Status> {
         retained::digests(&*self.inner()?, &request).map(Response::new)
-    }
-
-    async fn retained_records(
-        &self,
-        request: Request<RetainedRecordsRequest>,
-    ) -> Result<Response<RetainedRecordsReply>, Status> {
-        retained::records(&*self.inner()?, request).await.map(Response::new)
     }
 
     async fn retained_ranges(

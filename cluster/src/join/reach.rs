@@ -18,7 +18,7 @@ use rookery_proto::join::reach_client::ReachClient;
 use rookery_proto::join::reach_server::{Reach, ReachServer};
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Request, Response, Status};
 
 use super::client::member_at;
 
@@ -119,8 +119,6 @@ pub enum CallBack {
         /// Why it did not reach the caller by TCP.
         failure: Option<String>,
     },
-    /// The node runs release 0.1.0 or an earlier one.
-    Unsupported,
     /// The request did not reach the node, for this reason.
     Unreached(String),
 }
@@ -152,7 +150,6 @@ async fn ask(net: &dyn Net, tls: &NodeTls, at: &str, own_address: &str, datagram
             Ok(proto::CallBackReply { name, failure }) => {
                 Ok(CallBack::Tried { name, failure: Some(failure).filter(|why| !why.is_empty()) })
             }
-            Err(status) if status.code() == Code::Unimplemented => Ok(CallBack::Unsupported),
             Err(status) => Err(status.message().to_owned()),
         }
     };
@@ -195,7 +192,7 @@ pub async fn try_links(
             CallBack::Unreached(why) => {
                 complaints.push(format!("this node cannot reach node {node} at {at} by TCP: {why}"))
             }
-            CallBack::Tried { .. } | CallBack::Unsupported => {}
+            CallBack::Tried { .. } => {}
         }
     }
     Ok(complaints)
@@ -223,13 +220,10 @@ async fn receive(socket: &dyn Datagrams, missing: &mut BTreeSet<Bytes>) -> io::R
     Ok(())
 }
 
-/// The report of `node`; `None` if it does not answer. That of release 0.1.0 and earlier is empty.
+/// The report of `node`; `None` if it does not answer.
 pub async fn report_of(peers: &dyn PeerChannels, node: NodeId) -> Option<Report> {
     let mut client = ReachClient::new(peers.channel(node, Purpose::Control)?);
-    let reply = match timeout(REPORT, client.report(proto::ReportRequest {})).await.ok()? {
-        Ok(reply) => reply.into_inner(),
-        Err(status) => return (status.code() == Code::Unimplemented).then(Report::default),
-    };
+    let reply = timeout(REPORT, client.report(proto::ReportRequest {})).await.ok()?.ok()?.into_inner();
     let link = |proto::BrokenLink { to, address, failure, relay }| {
         let fault = match relay {
             0 if failure.is_empty() => Fault::Udp,

@@ -66,8 +66,8 @@ pub struct Request {
     pub ended: bool,
     /// Whether its node is being removed, and no Raft group needs the node any more.
     pub has_left: bool,
-    /// The number of all nodes, live or not. `None` while some may not understand [`Verdict::Quarantined`].
-    pub nodes: Option<usize>,
+    /// The number of all nodes, live or not.
+    pub nodes: usize,
     /// See `Consensus::flapped`.
     pub flapped: Option<Flapped>,
 }
@@ -178,18 +178,16 @@ impl LeaseTable {
                 // that was sent after this one.
                 l.renewed.entry(incarnation).or_insert(now);
             }
-            if let Some(nodes) = nodes {
-                l.quarantine.note_stall(now, l.checked);
-                l.quarantine.heard(asked, incarnation, nodes);
-                if ended {
-                    l.quarantine.note_outlived(incarnation.node);
-                }
-                if let Some(during) = flapped {
-                    l.quarantine.note_flapping(incarnation.node, during);
-                }
-                if l.quarantine.holds(incarnation.node, l.renewed.keys().map(|it| it.node), nodes) {
-                    return Verdict::Quarantined;
-                }
+            l.quarantine.note_stall(now, l.checked);
+            l.quarantine.heard(asked, incarnation, nodes);
+            if ended {
+                l.quarantine.note_outlived(incarnation.node);
+            }
+            if let Some(during) = flapped {
+                l.quarantine.note_flapping(incarnation.node, during);
+            }
+            if l.quarantine.holds(incarnation.node, l.renewed.keys().map(|it| it.node), nodes) {
+                return Verdict::Quarantined;
             }
         }
         self.renew(asked, incarnation, live)

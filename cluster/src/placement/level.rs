@@ -21,7 +21,7 @@ pub(super) async fn raise(consensus: &SharedConsensus, metadata: &Metadata, view
 /// The level to rise to. Nodes that are down count as well: they will return with their old binary.
 fn next(view: &State) -> Option<Level> {
     let registered = view.nodes().filter(|node| node.lease != Lease::Never);
-    // Each step of the switch to queues in shards waits for the nodes, so the node's module `switch` proposes those.
+    // Each step of the queue migration waits for the nodes, so the node's module `migrate` proposes those.
     let highest = if view.level() < Level::QUEUES_IN_USE { Level::BEFORE_QUEUES } else { Level::LATEST };
     let lowest = registered.map(|node| node.card.level).min()?.min(highest);
     (lowest > view.level()).then_some(lowest)

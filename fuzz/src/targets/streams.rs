@@ -8,7 +8,7 @@ use rookery_cluster::forward::fuzz;
 use rookery_proto::forward::{
     Batch, BrokerDigests, BrokerName, Change, DataReply, DataRequest, Hello, InterestPart, InterestReply,
     InterestRequest, Retained, RetainedDigestsReply, RetainedPart, RetainedParts, RetainedRangesReply, RetainedRecord,
-    RetainedRecordsReply, Run, data_request, interest_request,
+    Run, data_request, interest_request,
 };
 use rookery_storage::retained::Source;
 
@@ -32,9 +32,8 @@ pub fn run(input: &[u8]) -> Result<(), String> {
         3 => fuzz::interest_seen(&read::<InterestReply>(bytes)),
         _ => {
             // The same bytes are decoded as all kinds of replies. Those that do not decode are ignored.
-            let (digests, records) = (read::<RetainedDigestsReply>(bytes), read::<RetainedRecordsReply>(bytes));
             kept(|store| {
-                fuzz::copied(store, &digests, &records, &read(bytes));
+                fuzz::copied(store, &read(bytes), &read(bytes));
             })
         }
     }
@@ -99,20 +98,20 @@ pub fn seeds() -> Vec<Vec<u8>> {
     ];
     let seen = [1, 2, 2, 4, 3, 99].map(|seen| InterestReply { seen }.encode_to_vec());
     let broker = Some(BrokerName { high: 0, low: 9 });
-    let digests = |more, ranges| {
+    let digests = |more| {
         let brokers = vec![BrokerDigests { broker, sums: (0..64).collect() }];
         let (latest, wall, now, complete_at) = (7 << 16, 7, 7, 6);
-        RetainedDigestsReply { brokers, more, sound: true, latest, wall, behind: true, now, complete_at, ranges }
+        RetainedDigestsReply { brokers, more, sound: true, latest, wall, behind: true, now, complete_at, ranges: true }
             .encode_to_vec()
     };
     let record =
         |topic: &str, message| RetainedRecord { topic: topic.into(), time: 7 << 16, node: 2, expires: 9, message };
     let records = vec![record("t/1", message), record("t/2", None)];
     let answers = vec![RetainedParts { parts: vec![RetainedPart { from: "u".into(), sum: 1 }] }];
-    let ranges = RetainedRangesReply { answers, records: records.clone(), sound: true }.encode_to_vec();
-    let narrowed = talk(4, &[digests(false, true), ranges.clone(), ranges]);
-    let records = RetainedRecordsReply { records, next: "t/2".into() }.encode_to_vec();
-    let copied = [digests(true, false), records.clone(), digests(false, false), records];
+    let ranges = RetainedRangesReply { answers, records, sound: true }.encode_to_vec();
+    let narrowed = talk(4, &[digests(false), ranges.clone(), ranges.clone()]);
+    let last = RetainedRangesReply { answers: vec![RetainedParts::default()], ..<_>::default() }.encode_to_vec();
+    let copied = [digests(true), ranges, last.clone(), last, digests(false)];
     vec![talk(0, &batches), talk(1, &replies), talk(2, &interest), talk(3, &seen), talk(4, &copied), narrowed]
 }
 
@@ -126,6 +125,6 @@ mod tests {
         assert_eq!(fuzz::batches(read(&seeds()[0][1..])).map(|writes| writes.len()), Ok(12));
         let answers = &seeds()[4][1..];
         let store = open(&MemDisk::new(1)).expect("a store");
-        assert!(fuzz::copied(&store, &read(answers), &read(answers), &[]) > 2);
+        assert!(fuzz::copied(&store, &read(answers), &read(answers)) > 2);
     }
 }

@@ -35,8 +35,6 @@ pub struct View {
     pub columns: Vec<Column>,
     /// The columns whose values name the folders of its files.
     pub partitions: Vec<Column>,
-    /// Whether version 0.1.0 cannot read its definition.
-    pub has_new_syntax: bool,
     filter: Option<Expr>,
     /// The array that has an item for each row.
     unnest: Option<Path>,

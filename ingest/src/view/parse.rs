@@ -2,7 +2,7 @@
 
 use ring::digest;
 
-use super::expr::{Expr, FUNCTIONS, Function, MAX_PATTERN_BYTES, METAS, Meta};
+use super::expr::{Expr, FUNCTIONS, Function, MAX_PATTERN_BYTES, METAS};
 use super::path::{Path, Step};
 use super::times::{ANY_FORMAT, TimeFormat, UNITS, zone};
 use super::yaml::{Content, Node, ViewError};
@@ -24,7 +24,6 @@ struct Parser {
     expects_reading: bool,
     /// Whether anything works only for a record that is an array.
     expects_array: bool,
-    has_new_syntax: bool,
     /// The first mistake with which the view can still run.
     mistake: Option<ViewError>,
 }
@@ -60,7 +59,6 @@ pub fn view(root: &Node) -> Result<(View, Option<ViewError>), ViewError> {
         digest: digest_of(definition),
         columns,
         partitions,
-        has_new_syntax: parser.has_new_syntax || root.has_trimmed_block(),
         filter,
         unnest,
         splits_arrays: parser.expects_reading && !parser.expects_array,
@@ -97,7 +95,7 @@ impl Parser {
     }
 
     fn unnest(&mut self, node: &Node) -> Result<Path, ViewError> {
-        (self.unnests, self.has_new_syntax) = (true, true);
+        self.unnests = true;
         let node = if node.text().is_ok() { node } else { node.only(&["json_path"])?.need("json_path")? };
         let path = self.path_in_record(node)?;
         self.expects_array |= path.steps.is_empty();
@@ -131,7 +129,6 @@ impl Parser {
         let (kind, format) = (self.kind(node.need("type")?)?, time_format(node)?);
         let expr = self.typed(node.need("expr")?, kind, &format)?;
         if let Some(key) = node.get("unit").or(node.get("timezone")) {
-            self.has_new_syntax = true;
             let has_date = expr.find(|it| matches!(it, Expr::Call(Function::Date, _))).is_some();
             if !has_date && !matches!(kind, Type::Date | Type::Timestamp) {
                 return Err(key.error("this is only for a column with a date or a timestamp"));
@@ -143,7 +140,6 @@ impl Parser {
 
     fn kind(&mut self, node: &Node) -> Result<Type, ViewError> {
         let alias = node.one_of(Type::ALIASES);
-        self.has_new_syntax |= alias.is_ok();
         alias.or_else(|_| node.one_of(&Type::ALL.map(|kind| (kind.name(), kind))))
     }
 
@@ -163,7 +159,6 @@ impl Parser {
             [None, Some(path), None, None, None, None] => Err(path.error("name its array in transform.unnest")),
             [None, None, Some(meta), None, None, None] => {
                 let meta = meta.one_of(METAS)?;
-                self.has_new_syntax |= matches!(meta, Meta::Payload | Meta::Index);
                 Ok(Expr::Meta(meta))
             }
             [None, None, None, Some(literal), None, None] => self.literal(literal).map(Expr::Literal),
@@ -183,7 +178,6 @@ impl Parser {
         let text = node.text()?;
         let path = Path::parse(text, self.paths).map_err(|why| node.error(why))?;
         self.paths += 1;
-        self.has_new_syntax |= text.split(['.', '[']).any(|step| step != step.trim());
         self.note(node, path.check());
         Ok(path)
     }

@@ -159,15 +159,6 @@ impl Node {
         }
     }
 
-    /// Whether [`Self::text`] leaves out the end of a block anywhere in it.
-    pub fn has_trimmed_block(&self) -> bool {
-        match &self.content {
-            Content::Scalar { text, .. } => self.text() != Ok(text),
-            Content::List(items) => items.iter().any(Self::has_trimmed_block),
-            Content::Map(members) => members.iter().any(|(_, node)| node.has_trimmed_block()),
-        }
-    }
-
     pub fn items(&self) -> Result<&[Self], ViewError> {
         match &self.content {
             Content::List(items) => Ok(items),

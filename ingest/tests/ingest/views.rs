@@ -70,7 +70,7 @@ fn what_works_for_no_record_is_refused_but_stops_no_delivery() {
         let text = definition(&expr, kind, "");
         let error = View::parse(&text).expect_err(&text);
         assert!(error.line == 5 && error.problem.contains(expected), "{error}");
-        assert!(View::stored(&text).is_ok_and(|view| !view.has_new_syntax), "{text}");
+        assert!(View::stored(&text).is_ok(), "{text}");
     }
 }
 
@@ -118,21 +118,6 @@ fn comparisons_mean_what_was_typed() {
         Ok(json!(true))
     );
     assert_eq!(value("{fn: ge, args: [{meta: timestamp_ms}, {lit: 2023-11-15}]}", "boolean", "1"), Ok(json!(false)));
-}
-
-#[test]
-fn syntax_that_older_nodes_cannot_read_is_known() {
-    assert!(!View::parse(EVERYTHING).expect("is valid").has_new_syntax);
-    for (expr, kind, more) in [
-        ("{lit: 1}", "int", ""),
-        ("{lit: 1}", "date", "      unit: s"),
-        ("{lit: 1}", ">\n        integer", ""),
-        ("{meta: payload}", "varchar", ""),
-        ("{json_path: ' $'}", "varchar", ""),
-        ("{item: $}", "varchar", "  transform: {unnest: {json_path: $}}"),
-    ] {
-        assert!(View::parse(&definition(expr, kind, more)).expect(expr).has_new_syntax, "{expr} {kind} {more}");
-    }
 }
 
 #[test]

@@ -12,18 +12,6 @@ pub struct ReadyLevelResponse {
     pub level: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct CopySessionsRequest {
-    /// The position after which to continue, from the last answer; empty: the first sessions.
-    #[prost(bytes = "bytes", tag = "1")]
-    pub after: ::prost::bytes::Bytes,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct CopySessionsResponse {
-    /// A piece of the answer, as the cluster crate encodes it.
-    #[prost(bytes = "bytes", tag = "1")]
-    pub piece: ::prost::bytes::Bytes,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EndedSessionsRequest {
     #[prost(uint32, tag = "1")]
     pub group: u32,
@@ -54,141 +42,6 @@ pub struct CountSubscribersResponse {
     /// The numbers in the order of the filters.
     #[prost(uint32, repeated, tag = "1")]
     pub subscribers: ::prost::alloc::vec::Vec<u32>,
-}
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct OfferSessionsRequest {
-    #[prost(message, repeated, tag = "1")]
-    pub sessions: ::prost::alloc::vec::Vec<OfferedSession>,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct OfferedSession {
-    /// 16 bytes, big-endian.
-    #[prost(bytes = "bytes", tag = "1")]
-    pub broker: ::prost::bytes::Bytes,
-    #[prost(string, tag = "2")]
-    pub client: ::prost::alloc::string::String,
-    #[prost(uint64, tag = "3")]
-    pub session: u64,
-    /// The incarnation that has the session's state now.
-    #[prost(message, optional, tag = "4")]
-    pub at: ::core::option::Option<Incarnation>,
-    #[prost(uint32, tag = "5")]
-    pub at_worker: u32,
-    /// The session's home when that state was current.
-    #[prost(message, optional, tag = "6")]
-    pub from: ::core::option::Option<Incarnation>,
-    #[prost(uint32, tag = "7")]
-    pub from_worker: u32,
-    /// Set if a worker of the receiver is the home already, but has only the subscriptions.
-    #[prost(uint32, optional, tag = "8")]
-    pub to_worker: ::core::option::Option<u32>,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct OfferSessionsResponse {
-    /// For each session in the order of the request: whether the receiver is its home now, and fetches the missing state.
-    #[prost(bool, repeated, tag = "1")]
-    pub taken: ::prost::alloc::vec::Vec<bool>,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct DrainRequest {
-    /// The incarnation and the worker that keep the session.
-    #[prost(message, optional, tag = "1")]
-    pub home: ::core::option::Option<Incarnation>,
-    #[prost(uint32, tag = "2")]
-    pub worker: u32,
-    /// 16 bytes, big-endian.
-    #[prost(bytes = "bytes", tag = "3")]
-    pub broker: ::prost::bytes::Bytes,
-}
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct DrainResponse {
-    /// The incarnation of the answering node.
-    #[prost(message, optional, tag = "1")]
-    pub incarnation: ::core::option::Option<Incarnation>,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct FetchSessionRequest {
-    /// The incarnation that keeps the session. Any other incarnation of this node has nothing of it.
-    #[prost(message, optional, tag = "1")]
-    pub home: ::core::option::Option<Incarnation>,
-    #[prost(uint32, tag = "2")]
-    pub worker: u32,
-    /// 16 bytes, big-endian.
-    #[prost(bytes = "bytes", tag = "3")]
-    pub broker: ::prost::bytes::Bytes,
-    #[prost(string, tag = "4")]
-    pub client: ::prost::alloc::string::String,
-    #[prost(uint64, tag = "5")]
-    pub session: u64,
-    /// Whether to take the session's state, or only to ask for its subscriptions.
-    #[prost(bool, tag = "6")]
-    pub take: bool,
-    /// Epoch of the claim that asks. A home refuses claims older than the one it served last.
-    #[prost(uint64, tag = "7")]
-    pub epoch: u64,
-    /// The caller's incarnation.
-    #[prost(message, optional, tag = "8")]
-    pub by: ::core::option::Option<Incarnation>,
-}
-/// The answer in pieces, in order. A stream without pieces means that the session is not there.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct FetchSessionResponse {
-    #[prost(enumeration = "fetch_session_response::Kind", tag = "1")]
-    pub kind: i32,
-    #[prost(bytes = "bytes", tag = "2")]
-    pub piece: ::prost::bytes::Bytes,
-}
-/// Nested message and enum types in `FetchSessionResponse`.
-pub mod fetch_session_response {
-    #[derive(
-        Clone,
-        Copy,
-        Debug,
-        PartialEq,
-        Eq,
-        Hash,
-        PartialOrd,
-        Ord,
-        ::prost::Enumeration
-    )]
-    #[repr(i32)]
-    pub enum Kind {
-        Unspecified = 0,
-        /// Subscriptions, as the cluster crate encodes them.
-        Subscriptions = 1,
-        /// The session's state, as the broker encodes it.
-        State = 2,
-        /// The answering worker has no state yet: it waits for it from this worker, encoded by the cluster crate.
-        Awaits = 3,
-        /// The session continued under a later claim.
-        Superseded = 4,
-    }
-    impl Kind {
-        /// String value of the enum field names used in the ProtoBuf definition.
-        ///
-        /// The values are not transformed in any way and thus are considered stable
-        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
-        pub fn as_str_name(&self) -> &'static str {
-            match self {
-                Self::Unspecified => "KIND_UNSPECIFIED",
-                Self::Subscriptions => "KIND_SUBSCRIPTIONS",
-                Self::State => "KIND_STATE",
-                Self::Awaits => "KIND_AWAITS",
-                Self::Superseded => "KIND_SUPERSEDED",
-            }
-        }
-        /// Creates an enum from field names used in the ProtoBuf definition.
-        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
-            match value {
-                "KIND_UNSPECIFIED" => Some(Self::Unspecified),
-                "KIND_SUBSCRIPTIONS" => Some(Self::Subscriptions),
-                "KIND_STATE" => Some(Self::State),
-                "KIND_AWAITS" => Some(Self::Awaits),
-                "KIND_SUPERSEDED" => Some(Self::Superseded),
-                _ => None,
-            }
-        }
-    }
 }
 /// One registration of a node with the cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -288,7 +141,7 @@ pub struct Notice {
     /// Set for GRANTED and REVOKED.
     #[prost(uint64, tag = "6")]
     pub epoch: u64,
-    /// Set for GRANTED if the session outlives the connection, or did so before; and for DISCARD.
+    /// Set for GRANTED if the session outlives the connection, or did so before.
     #[prost(message, optional, tag = "8")]
     pub session: ::core::option::Option<Session>,
 }
@@ -313,6 +166,7 @@ pub mod notice {
         Superseded = 3,
         TooFast = 4,
         Expired = 5,
+        /// Sent by 0.2.0, and ignored.
         Discard = 6,
         Full = 7,
         Outdated = 8,
@@ -527,7 +381,7 @@ pub struct ClientsResponse {
     /// Links, each a SeenLink of the cluster crate as postcard.
     #[prost(bytes = "bytes", repeated, tag = "11")]
     pub links: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
-    /// A SeenTraffic of the cluster crate as postcard; empty from a node of 0.1.0.
+    /// A SeenTraffic of the cluster crate as postcard.
     #[prost(bytes = "bytes", tag = "12")]
     pub traffic: ::prost::bytes::Bytes,
 }
@@ -835,32 +689,7 @@ pub mod control_client {
                 .insert(GrpcMethod::new("rookery.control.v1.Control", "WaitApplied"));
             self.inner.unary(req, path, codec).await
         }
-        /// To the node that keeps a session's queue, from the node that the client is connected to now.
-        pub async fn fetch_session(
-            &mut self,
-            request: impl tonic::IntoRequest<super::FetchSessionRequest>,
-        ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<super::FetchSessionResponse>>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/rookery.control.v1.Control/FetchSession",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("rookery.control.v1.Control", "FetchSession"));
-            self.inner.server_streaming(req, path, codec).await
-        }
-        /// To a node with a replica of a shard: asks which of the caller's sessions have ended.
+        /// To a node with a replica of a shard: asks which of these sessions have ended.
         pub async fn ended_sessions(
             &mut self,
             request: impl tonic::IntoRequest<super::EndedSessionsRequest>,
@@ -913,78 +742,6 @@ pub mod control_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Offers sessions whose clients are away. The caller is stopping, or has found them on its disk.
-        pub async fn offer_sessions(
-            &mut self,
-            request: impl tonic::IntoRequest<super::OfferSessionsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::OfferSessionsResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/rookery.control.v1.Control/OfferSessions",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("rookery.control.v1.Control", "OfferSessions"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Answers when every worker of this node has delivered its messages for the worker that keeps a session.
-        pub async fn drain(
-            &mut self,
-            request: impl tonic::IntoRequest<super::DrainRequest>,
-        ) -> std::result::Result<tonic::Response<super::DrainResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/rookery.control.v1.Control/Drain",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("rookery.control.v1.Control", "Drain"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Copies some of the sessions that this node's workers keep, for a backup. The sessions stay.
-        pub async fn copy_sessions(
-            &mut self,
-            request: impl tonic::IntoRequest<super::CopySessionsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<super::CopySessionsResponse>>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/rookery.control.v1.Control/CopySessions",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("rookery.control.v1.Control", "CopySessions"));
-            self.inner.server_streaming(req, path, codec).await
-        }
         /// For administrators: lists clients of this node, describes one, or disconnects one.
         pub async fn clients(
             &mut self,
@@ -1010,7 +767,7 @@ pub mod control_client {
                 .insert(GrpcMethod::new("rookery.control.v1.Control", "Clients"));
             self.inner.unary(req, path, codec).await
         }
-        /// For the metadata leader, while the cluster switches to queues in shards: how far this node is.
+        /// For the metadata leader, during the queue migration: how far this node is.
         pub async fn ready_level(
             &mut self,
             request: impl tonic::IntoRequest<super::ReadyLevelRequest>,
@@ -1080,21 +837,7 @@ pub mod control_server {
             tonic::Response<super::WaitAppliedResponse>,
             tonic::Status,
         >;
-        /// Server streaming response type for the FetchSession method.
-        type FetchSessionStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::FetchSessionResponse, tonic::Status>,
-            >
-            + std::marker::Send
-            + 'static;
-        /// To the node that keeps a session's queue, from the node that the client is connected to now.
-        async fn fetch_session(
-            &self,
-            request: tonic::Request<super::FetchSessionRequest>,
-        ) -> std::result::Result<
-            tonic::Response<Self::FetchSessionStream>,
-            tonic::Status,
-        >;
-        /// To a node with a replica of a shard: asks which of the caller's sessions have ended.
+        /// To a node with a replica of a shard: asks which of these sessions have ended.
         async fn ended_sessions(
             &self,
             request: tonic::Request<super::EndedSessionsRequest>,
@@ -1111,39 +854,12 @@ pub mod control_server {
             tonic::Response<super::CountSubscribersResponse>,
             tonic::Status,
         >;
-        /// Offers sessions whose clients are away. The caller is stopping, or has found them on its disk.
-        async fn offer_sessions(
-            &self,
-            request: tonic::Request<super::OfferSessionsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::OfferSessionsResponse>,
-            tonic::Status,
-        >;
-        /// Answers when every worker of this node has delivered its messages for the worker that keeps a session.
-        async fn drain(
-            &self,
-            request: tonic::Request<super::DrainRequest>,
-        ) -> std::result::Result<tonic::Response<super::DrainResponse>, tonic::Status>;
-        /// Server streaming response type for the CopySessions method.
-        type CopySessionsStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::CopySessionsResponse, tonic::Status>,
-            >
-            + std::marker::Send
-            + 'static;
-        /// Copies some of the sessions that this node's workers keep, for a backup. The sessions stay.
-        async fn copy_sessions(
-            &self,
-            request: tonic::Request<super::CopySessionsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<Self::CopySessionsStream>,
-            tonic::Status,
-        >;
         /// For administrators: lists clients of this node, describes one, or disconnects one.
         async fn clients(
             &self,
             request: tonic::Request<super::ClientsRequest>,
         ) -> std::result::Result<tonic::Response<super::ClientsResponse>, tonic::Status>;
-        /// For the metadata leader, while the cluster switches to queues in shards: how far this node is.
+        /// For the metadata leader, during the queue migration: how far this node is.
         async fn ready_level(
             &self,
             request: tonic::Request<super::ReadyLevelRequest>,
@@ -1406,52 +1122,6 @@ pub mod control_server {
                     };
                     Box::pin(fut)
                 }
-                "/rookery.control.v1.Control/FetchSession" => {
-                    #[allow(non_camel_case_types)]
-                    struct FetchSessionSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::ServerStreamingService<super::FetchSessionRequest>
-                    for FetchSessionSvc<T> {
-                        type Response = super::FetchSessionResponse;
-                        type ResponseStream = T::FetchSessionStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::FetchSessionRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::fetch_session(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = FetchSessionSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.server_streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
                 "/rookery.control.v1.Control/EndedSessions" => {
                     #[allow(non_camel_case_types)]
                     struct EndedSessionsSvc<T: Control>(pub Arc<T>);
@@ -1538,140 +1208,6 @@ pub mod control_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/rookery.control.v1.Control/OfferSessions" => {
-                    #[allow(non_camel_case_types)]
-                    struct OfferSessionsSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::OfferSessionsRequest>
-                    for OfferSessionsSvc<T> {
-                        type Response = super::OfferSessionsResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::OfferSessionsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::offer_sessions(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = OfferSessionsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/rookery.control.v1.Control/Drain" => {
-                    #[allow(non_camel_case_types)]
-                    struct DrainSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::DrainRequest>
-                    for DrainSvc<T> {
-                        type Response = super::DrainResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::DrainRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::drain(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = DrainSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/rookery.control.v1.Control/CopySessions" => {
-                    #[allow(non_camel_case_types)]
-                    struct CopySessionsSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::ServerStreamingService<super::CopySessionsRequest>
-                    for CopySessionsSvc<T> {
-                        type Response = super::CopySessionsResponse;
-                        type ResponseStream = T::CopySessionsStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::CopySessionsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::copy_sessions(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = CopySessionsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.server_streaming(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

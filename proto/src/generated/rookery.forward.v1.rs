@@ -147,14 +147,13 @@ pub struct RetainedDigestsReply {
     /// deleted meanwhile.
     #[prost(bool, tag = "6")]
     pub behind: bool,
-    /// The callee's cluster time, by which messages expire, in milliseconds since 1970. 0: it has none, and refuses times
-    /// ahead of its wall clock.
+    /// The callee's cluster time, by which messages expire, in milliseconds since 1970.
     #[prost(fixed64, tag = "7")]
     pub now: u64,
     /// When the callee last had every message, in cluster time; 0: never.
     #[prost(fixed64, tag = "8")]
     pub complete_at: u64,
-    /// Whether the callee answers RetainedRanges.
+    /// Always true. Without it, a node of 0.2.0 would not call RetainedRanges.
     #[prost(bool, tag = "9")]
     pub ranges: bool,
 }
@@ -165,27 +164,6 @@ pub struct BrokerDigests {
     /// A checksum for each of 64 buckets.
     #[prost(fixed64, repeated, tag = "2")]
     pub sums: ::prost::alloc::vec::Vec<u64>,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct RetainedRecordsRequest {
-    #[prost(message, optional, tag = "1")]
-    pub hello: ::core::option::Option<Hello>,
-    #[prost(message, optional, tag = "2")]
-    pub broker: ::core::option::Option<BrokerName>,
-    /// The wanted buckets, one bit each.
-    #[prost(fixed64, tag = "3")]
-    pub buckets: u64,
-    /// Return topics after this one, in the callee's order; empty: from the first.
-    #[prost(string, tag = "4")]
-    pub after: ::prost::alloc::string::String,
-}
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct RetainedRecordsReply {
-    #[prost(message, repeated, tag = "1")]
-    pub records: ::prost::alloc::vec::Vec<RetainedRecord>,
-    /// The topic after which to continue; empty if there are no more.
-    #[prost(string, tag = "2")]
-    pub next: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RetainedRangesRequest {
@@ -511,33 +489,6 @@ pub mod forward_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Retained messages of the buckets that differ.
-        pub async fn retained_records(
-            &mut self,
-            request: impl tonic::IntoRequest<super::RetainedRecordsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RetainedRecordsReply>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/rookery.forward.v1.Forward/RetainedRecords",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new("rookery.forward.v1.Forward", "RetainedRecords"),
-                );
-            self.inner.unary(req, path, codec).await
-        }
         /// Narrows down where the retained messages of a broker differ, and returns those that the caller may lack.
         pub async fn retained_ranges(
             &mut self,
@@ -619,14 +570,6 @@ pub mod forward_server {
             request: tonic::Request<super::RetainedDigestsRequest>,
         ) -> std::result::Result<
             tonic::Response<super::RetainedDigestsReply>,
-            tonic::Status,
-        >;
-        /// Retained messages of the buckets that differ.
-        async fn retained_records(
-            &self,
-            request: tonic::Request<super::RetainedRecordsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RetainedRecordsReply>,
             tonic::Status,
         >;
         /// Narrows down where the retained messages of a broker differ, and returns those that the caller may lack.
@@ -880,51 +823,6 @@ pub mod forward_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RetainedDigestsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/rookery.forward.v1.Forward/RetainedRecords" => {
-                    #[allow(non_camel_case_types)]
-                    struct RetainedRecordsSvc<T: Forward>(pub Arc<T>);
-                    impl<
-                        T: Forward,
-                    > tonic::server::UnaryService<super::RetainedRecordsRequest>
-                    for RetainedRecordsSvc<T> {
-                        type Response = super::RetainedRecordsReply;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::RetainedRecordsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Forward>::retained_records(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RetainedRecordsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

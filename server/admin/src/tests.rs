@@ -50,6 +50,7 @@ mod keys;
 mod limits;
 mod logins;
 mod messages;
+mod migration;
 mod pages;
 mod passwords;
 mod port;
@@ -190,6 +191,10 @@ impl World {
     }
 
     async fn start(bounds: Bounds, tls: Option<(Arc<ServerConfig>, ClientTlsConfig)>) -> Self {
+        Self::at_level(Level::LATEST, bounds, tls).await
+    }
+
+    async fn at_level(level: Level, bounds: Bounds, tls: Option<(Arc<ServerConfig>, ClientTlsConfig)>) -> Self {
         let (machine, state) = machine();
         let (shown, view) = watch::channel(state.borrow().clone());
         let behind = Arc::new(AtomicBool::new(false));
@@ -205,7 +210,7 @@ impl World {
         };
         let account =
             |n, name: &str| CommandBody::CreateAccount { id: AccountId(n), name: name.into(), max_namespaces: 3 };
-        for body in [init, account(1, "default"), account(2, "other")] {
+        for body in [init, account(1, "default"), account(2, "other"), CommandBody::RaiseLevel { to: level }] {
             metadata.propose(body).await.unwrap().1.into_result().unwrap();
         }
         let others = Arc::new(Others::default());

@@ -7,7 +7,6 @@ use rookery_base::consensus::SharedConsensus;
 use rookery_base::ids::NodeId;
 use rookery_base::rng::SharedRng;
 use rookery_broker::budgets::Budgets;
-use rookery_cluster::control::Handover;
 use rookery_cluster::feeds::Sources;
 use rookery_cluster::leases::driver::Lease;
 use rookery_config::Config;
@@ -33,8 +32,6 @@ pub struct Context {
     pub budgets: Arc<Budgets>,
     /// Channels to the other nodes.
     pub peers: SharedPeers,
-    /// Asks other nodes about their clients.
-    pub handover: Handover,
     /// Remembers how the last requests to hooks and event handlers ended.
     pub activity: Arc<Activity>,
     pub consensus: SharedConsensus,

@@ -9,11 +9,12 @@ use parking_lot::Mutex;
 use rookery_base::consensus::BoxFuture;
 use rookery_base::ids::{Incarnation, NodeId};
 use rookery_base::threads::Threads;
-use rookery_cluster::control::Handover;
+use rookery_cluster::control::clients_of;
 use rookery_delivery::context::Context;
 use rookery_edge::admission::settings_of;
 use rookery_edge::listeners::Visit;
 use rookery_edge::local::Local;
+use rookery_net::SharedPeers;
 use rookery_shard::worker_api::{ClientsAsked, ClientsFound};
 use rookery_telemetry::Page;
 use tokio::task::JoinSet;
@@ -27,9 +28,9 @@ pub struct HubsFeature {
     hubs: Mutex<Weak<Hubs>>,
 }
 
-impl Peers for Handover {
+impl Peers for SharedPeers {
     fn ask(&self, node: NodeId, order: Bytes, within: Duration) -> BoxFuture<'_, Option<Bytes>> {
-        Box::pin(async move { self.clients(node, &ClientsAsked::Hub(order), within).await.ok()?.hub.pop() })
+        Box::pin(async move { clients_of(self, node, &ClientsAsked::Hub(order), within).await.ok()?.hub.pop() })
     }
 }
 
@@ -52,7 +53,7 @@ impl HubsFeature {
             settings: settings_of,
             local,
             budgets: context.budgets.clone(),
-            peers: Box::new(context.handover.clone()),
+            peers: Box::new(context.peers.clone()),
             ask_hook,
             web: context.outbound.clone(),
             activity: context.activity.clone(),

@@ -200,7 +200,7 @@ impl Hubs {
     }
 
     /// Sends the `disconnected` event of a connection that has no task, and does not wait.
-    pub(super) fn farewell(self: &Arc<Self>, broker: BrokerId, source: Source, profile: Profile, reason: &str) {
+    fn farewell(self: &Arc<Self>, broker: BrokerId, source: Source, profile: Profile, reason: &str) {
         let (hubs, event) = (
             self.clone(),
             self.reserve(

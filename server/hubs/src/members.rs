@@ -92,7 +92,7 @@ impl Successor {
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct SessionState {
     pub profile: Profile,
-    /// The ID of the access key that admitted it.
+    /// This field and the next two are always empty, but nodes of 0.2.0 expect them on the wire.
     pub key: Option<u64>,
     pub unacknowledged: Unacknowledged,
     pub done: Done,

@@ -8,7 +8,6 @@ use parking_lot::Mutex;
 use rookery_base::backoff::Backoff;
 use rookery_base::consensus::ProposeError;
 use rookery_base::ids::{BrokerId, Epoch, GroupId, SessionId, SessionName};
-use rookery_base::level::Level;
 use rookery_base::limits::PUBLISH_TIMEOUT;
 use rookery_base::quota::{Limits, Quota};
 use rookery_broker::mqtt::codec::{Connack, ReasonCode};
@@ -118,15 +117,11 @@ pub(super) struct OwnNote {
 
 impl OwnNote {
     /// `None` if the connection needs no note: it has no stored session, and no handler waits for its end.
-    /// Nor does a session of a level below 13 get one, since it passes from task to task.
     pub fn of(member: &Membership, has_session: bool) -> Option<Self> {
         let (hubs, state) = (member.hubs.clone(), member.hubs.state());
         let (id, epoch) = match member.claim {
             Some(Claim { session, epoch }) => (NoteId::Session(session.id), epoch),
-            None if !has_session
-                && state.level() >= Level::NOTES
-                && hubs.has_handler(member.broker, "disconnected") =>
-            {
+            None if !has_session && hubs.has_handler(member.broker, "disconnected") => {
                 (NoteId::Connection(hubs.parts.rng.u64()), Epoch(0))
             }
             None => return None,

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use rookery_base::consensus::BoxFuture;
 use rookery_base::ids::{BrokerId, ClientId, GroupId, NodeId, SessionId, SessionName};
-use rookery_base::level::Level;
 use rookery_broker::mqtt::codec::QoS;
 use rookery_shard::{NoteAction, NoteOutcome, SessionChange, ShardLimits, Subscribing, UNREAD};
 use rookery_webpubsub::names::topic_of;
@@ -66,7 +65,7 @@ impl Hubs {
     }
 
     async fn execute(&self, broker: BrokerId, order: Order) -> Report {
-        let Some(search) = search_for(&order).filter(|_| self.state().level() >= Level::NOTES) else {
+        let Some(search) = search_for(&order) else {
             return self.everywhere(broker, order).await;
         };
         let mut report = self.everywhere(broker, Order::WithSearch(Box::new(order.clone()), search.clone())).await;

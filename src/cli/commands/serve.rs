@@ -14,7 +14,6 @@ use rookery_node::lifecycle::recover::{Recovered, Survey};
 use rookery_node::lifecycle::restore::{Choices, Contents};
 use rookery_node::lifecycle::{NodeError, bootstrap, recover, restore};
 use rookery_node::node;
-use rookery_telemetry::tell;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::cli::Failure;
@@ -117,14 +116,6 @@ pub(crate) fn restore(
     let config = load(file, settings)?;
     let (clock, rng): (SharedClock, SharedRng) = (Arc::new(SystemClock), Arc::new(SystemRng));
     let (founded, contents) = restore::restore(&config, &clock, &rng, from, choices).map_err(failure)?;
-    if contents.queued > config.limits.buffers as u64 {
-        tell(&format!(
-            "rookery: {} MiB are queued for clients, and this node may keep {}: raise limits.buffer_mib before you start it, or \
-             what is new for these clients is dropped",
-            contents.queued >> 20,
-            config.limits.buffers >> 20
-        ));
-    }
     Ok((founded, config.cluster.advertised(config.cluster.listen), contents))
 }
 

@@ -11,7 +11,6 @@ use rookery_base::ids::{BrokerId, GroupId, Incarnation, LogIndex, NodeId, Sessio
 use rookery_check::history::Node;
 use rookery_cluster::control::{ControlClient, ControlError, Notice, NoticeKind, SharedControl};
 use rookery_cluster::leases::{Renewal, Verdict};
-use rookery_shard::worker_api::Home;
 
 /// A kind of call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,8 +21,6 @@ pub enum Call {
     Granted,
     /// Any other notice of a shard's leader.
     Notice,
-    /// A node is to send on what it has for a session's old home.
-    Drain,
 }
 
 /// For a kind of call to a node: how many were made, and the numbers of those that are lost.
@@ -76,13 +73,6 @@ impl ControlClient for Lossy {
         };
         notices.retain(|notice| !self.lost.loses(call(notice), to));
         self.inner.notify(to, notices)
-    }
-
-    fn drain(&self, node: NodeId, broker: BrokerId, home: Home, within: Duration) -> Answer<'_, Incarnation> {
-        if self.lost.loses(Call::Drain, node) {
-            return Box::pin(async { Err(ControlError::Unreachable) });
-        }
-        self.inner.drain(node, broker, home, within)
     }
 
     fn round_trip(&self, node: NodeId) -> Duration {

@@ -10,7 +10,6 @@ use parking_lot::Mutex;
 use rookery_base::clock::SharedClock;
 use rookery_base::disk::SharedDisk;
 use rookery_base::ids::GroupId;
-use rookery_base::level::Level;
 use rookery_base::rng::SystemRng;
 use rookery_base::threads::Threads;
 use rookery_broker::{Mailbox, Services, Worker, WorkerConfig};
@@ -41,7 +40,6 @@ pub struct SimulatedHost {
     pub net: SharedNet,
     pub disk: SharedDisk,
     pub sizes: Sizes,
-    pub level: Level,
     pub replicas: Replicas,
     pub lost_calls: LostCalls,
     pub parts: Arc<Mutex<Parts>>,
@@ -163,10 +161,6 @@ impl Host for SimulatedHost {
         let earlier = self.parts.lock().stores.replace(stores.clone());
         drop(earlier);
         Ok(stores)
-    }
-
-    fn level(&self) -> Level {
-        self.level
     }
 
     fn replica(&self, config: GroupConfig) -> GroupConfig {

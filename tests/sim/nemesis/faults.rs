@@ -1,6 +1,5 @@
 //! The faults of processes, machines and the network.
 
-use rookery_base::level::Level;
 use rookery_check::family;
 use rookery_check::history::{Effect, Event, Node};
 use tonic::Code;
@@ -115,12 +114,7 @@ impl Nemesis {
         let grace = self.set_replication(node, 0).await.map_err(|status| status.code());
         let fault = self.begin(kind, &[node], Effect::Down, format!("setting the grace time: {grace:?}"));
         self.cut_power(node);
-        // A cluster of an earlier release has three replicas, which do not bear two such faults.
-        if self.shape.level == Level::LATEST {
-            self.pause(14_000, 19_000).await
-        } else {
-            self.last().await
-        }
+        self.pause(14_000, 19_000).await;
         fault
     }
 

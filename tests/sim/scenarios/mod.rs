@@ -34,13 +34,12 @@ mod shared;
 use std::time::Duration;
 
 use rookery_base::ids::GroupId;
-use rookery_base::level::Level;
 use rookery_broker::mqtt::codec::QoS::{AtLeastOnce, ExactlyOnce};
 use rookery_broker::mqtt::codec::ReasonCode;
 use rookery_check::Promise;
 use rookery_check::history::{Conn, Message, Node};
 
-use self::scene::{Scene, scene, scene_of, scene_with_homes};
+use self::scene::{Scene, scene, scene_of};
 use crate::client::{Phase, Terms};
 use crate::machine::Writer;
 use crate::machine::calls::Call;

@@ -1,6 +1,5 @@
 //! Sessions whose queues are in their shards.
 
-mod import;
 mod limits;
 mod named;
 mod publishers;

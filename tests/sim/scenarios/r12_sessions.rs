@@ -25,11 +25,10 @@ fn r12_what_comes_while_a_client_is_away_waits_for_it() {
     });
 }
 
-/// The node that kept the session dies: the session is there, with its subscriptions, and what was queued is not. One with a
-/// subscription of QoS 2 begins anew, as nobody knows its packet identifiers.
+/// The client's last node dies.
 #[test]
-fn r12_a_session_whose_home_died_goes_on_with_its_subscriptions() {
-    scene_with_homes(|s| {
+fn r12_a_session_whose_node_died_goes_on_with_its_subscriptions() {
+    scene(|s| {
         let publisher = s.up("bob", B);
         s.hang_up(s.subscribes(s.kept("kay", A), "t", AtLeastOnce));
         s.hang_up(s.subscribes(s.kept("lou", A), "t", ExactlyOnce));
@@ -39,8 +38,9 @@ fn r12_a_session_whose_home_died_goes_on_with_its_subscriptions() {
         assert!(s.present(kay));
         let message = s.publish(publisher, "t", AtLeastOnce);
         s.must("it is subscribed as before", 500, || s.got(kay) == [message]);
-        assert!(!s.present(s.kept("lou", C)));
-        s.end_without(&[Promise::P5]);
+        let lou = s.kept("lou", C);
+        s.must("its queue has the message", 500, || s.got(lou) == [message]);
+        s.end();
     });
 }
 
@@ -65,31 +65,16 @@ fn r12_a_session_ends_in_its_time() {
 
 /// A clean start ends what was there, wherever it was kept.
 #[test]
-fn r12_a_clean_start_ends_the_session_at_its_home() {
-    scene_with_homes(|s| {
+fn r12_a_clean_start_ends_the_session() {
+    scene(|s| {
         s.hang_up(s.subscribes(s.kept("kay", A), "t", AtLeastOnce));
         s.run(50);
-        assert_eq!(s.sessions_at(A), 1);
         assert!(!s.present(s.admitted("kay", B, Terms { clean: true, ..Terms::KEEP })));
-        s.must("nothing is kept at its home", 100, || s.sessions_at(A) == 0);
-        s.end();
-    });
-}
-
-/// The shard's leader says that a session has ended, and its home does not hear it: until the home asks, it is a member of
-/// its group. Messages go to the member that is connected.
-#[test]
-fn r12_a_session_whose_end_was_not_heard_ends_all_the_same() {
-    scene_with_homes(|s| {
-        s.subscribed("gil", B, "$share/two/t");
-        s.hang_up(s.subscribes(s.kept("ned", A), "$share/two/t", AtLeastOnce));
-        s.run(50);
-        s.lost_calls.lose(Call::Notice, A, 0..u32::MAX);
-        s.admitted("ned", B, Terms { clean: true, ..Terms::KEEP });
-        let messages = s.many(s.up("ann", C), 10);
-        s.must("the other member has all", 500, || s.got_by("gil") == messages);
-        assert_eq!(s.sessions_at(A), 1);
-        s.must("nothing is kept at its home", 12_000, || s.sessions_at(A) == 0);
-        s.end();
+        let messages = s.many(s.up("ann", C), 1);
+        s.must("answered", 500, || s.answer(messages[0]).is_some());
+        s.run(100);
+        assert_eq!(s.got_by("kay"), NOTHING);
+        // The checker of P5 does not know that a clean start ends the subscriptions.
+        s.end_without(&[Promise::P5]);
     });
 }

@@ -1,7 +1,6 @@
 //! The steps that scenarios are written in. Their deadlines are in simulated time, so they are the same on every machine.
 
 use std::ops::Deref;
-use std::sync::mpsc::sync_channel;
 
 use rookery_base::consensus::Consensus;
 use rookery_base::ids::{BrokerId, NodeId};
@@ -35,11 +34,6 @@ pub fn scene(play: impl FnOnce(Scene)) {
     scene_of(|_| {}, play);
 }
 
-/// The same at the level at which homes have the queues, as in a cluster that still has a node of 0.1.0.
-pub fn scene_with_homes(play: impl FnOnce(Scene)) {
-    scene_of(|shape| shape.level = Level::BEFORE_QUEUES, play);
-}
-
 /// The same in a changed shape. Nodes do not relay for each other, so a cut link stays cut.
 pub fn scene_of(change: impl FnOnce(&mut Shape), play: impl FnOnce(Scene)) {
     scene_with(&[], change, play);
@@ -48,16 +42,7 @@ pub fn scene_of(change: impl FnOnce(&mut Shape), play: impl FnOnce(Scene)) {
 /// The same with limits of the broker.
 pub fn scene_with(limits: &'static [(&str, &str)], change: impl FnOnce(&mut Shape), play: impl FnOnce(Scene)) {
     let sizes = Sizes { snapshot_bytes: 16 << 10, kept_bytes: 2 << 10, segment_bytes: 1 << 20 };
-    let mut shape = Shape {
-        nodes: 3,
-        workers: 2,
-        shards: 1,
-        sizes,
-        level: Level::LATEST,
-        sync_time: ms(1),
-        distance: ms(0),
-        home: None,
-    };
+    let mut shape = Shape { nodes: 3, workers: 2, shards: 1, sizes, sync_time: ms(1), distance: ms(0), home: None };
     change(&mut shape);
     isolated(|seed| {
         let s = Scene(World::new(seed, shape));
@@ -268,19 +253,6 @@ impl Scene {
     pub fn broker(&self, node: Node) -> BrokerId {
         let view = self.machine(node).administration().expect("it runs").metadata.view();
         view.find_broker(NAMESPACE, BROKER).expect("the broker exists").id
-    }
-
-    /// How many sessions the workers of a node keep.
-    pub fn sessions_at(&self, node: Node) -> usize {
-        let workers = self.machine(node).workers();
-        let (answer, answers) = sync_channel(workers.len());
-        for (worker, answer) in workers.iter().zip(std::iter::repeat(answer)) {
-            worker.mailbox.post(Mail::ListKept(Box::new(move |kept| _ = answer.send(kept.len()))));
-        }
-        self.run(20);
-        let counts: Vec<usize> = answers.try_iter().collect();
-        assert_eq!(counts.len(), workers.len(), "all workers answer");
-        counts.into_iter().sum()
     }
 
     /// Heals everything. Then messages must pass between all nodes, and no promise may be broken.

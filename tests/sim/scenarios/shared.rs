@@ -111,11 +111,10 @@ fn shared_a_member_leaves_in_the_turn_that_it_is_given_something() {
 }
 
 /// A member gets a message at QoS 2 and continues its session on a new connection: no other member gets the message.
-/// The publisher's home dies during the handshake. When the publisher repeats the message, PUBREC says that the outcome
-/// is unknown.
+/// The publisher's node dies during the handshake, and the publisher repeats the message.
 #[test]
 fn shared_a_session_that_goes_on_is_one_member() {
-    scene_with_homes(|s| {
+    scene(|s| {
         let ned = s.subscribes(s.kept("ned", B), GROUP, ExactlyOnce);
         s.conn_mut(ned).is_mute = true;
         let lou = s.subscribes(s.kept("lou", A), "u", AtLeastOnce);
@@ -126,7 +125,7 @@ fn shared_a_session_that_goes_on_is_one_member() {
         s.ended(A);
         let other = s.member("gil", C);
         s.connect("lou", C, Terms::KEEP);
-        s.must("nobody knows", 2000, || s.answer(message) == Some(ReasonCode::UNSPECIFIED_ERROR));
+        s.must("accepted", 2000, || s.accepted(&[message]));
         assert_eq!(s.got(other), NOTHING);
         s.end();
     });

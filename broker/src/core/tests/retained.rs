@@ -160,7 +160,6 @@ fn a_peer_that_is_gone_is_not_waited_for_but_does_not_count() {
 fn what_cannot_be_kept_is_refused_before_anything_is_done() {
     for (keeper, reason) in [
         (Keeper { unkept: Some(Unkept::LimitReached), ..three() }, ReasonCode::QUOTA_EXCEEDED),
-        (Keeper { unkept: Some(Unkept::ClockAhead), ..three() }, ReasonCode::IMPLEMENTATION_SPECIFIC),
         (Keeper { needed: 3, ..three() }, ReasonCode::IMPLEMENTATION_SPECIFIC),
     ] {
         let mut w = world(keeper);

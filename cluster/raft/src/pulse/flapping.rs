@@ -111,7 +111,7 @@ mod tests {
         let (mut pulse, second, group) = (Pulse::new(NodeId(1)), Duration::from_secs(1), GroupId(1));
         let (members, mut outcome, start) =
             (BTreeSet::from([1, 2, 3].map(NodeId)), Outcome::default(), Moment::default());
-        pulse.add(group, Times { heartbeat: second, election_min: second, election_max: second }, start, 0);
+        pulse.add(group, Times { election_min: second, election_max: second }, start, 0);
         pulse.see(
             group,
             Standing { term: 1, leads: true, voters: vec![members.clone()], members, answered: None },
@@ -123,7 +123,7 @@ mod tests {
             pulse.turn(now, 0);
             for peer in [2, 3].into_iter().filter(|peer| !is_silent(*peer, tenth)).map(NodeId) {
                 note(&mut outcome.gave_up, !pulse.note_gap(peer, now, |_| Duration::ZERO).is_empty());
-                pulse.answered(peer, Some(Vec::new()), now);
+                pulse.answered(peer, Vec::new(), now);
             }
             note(&mut outcome.shunned_node_2, pulse.flaps(NodeId(2), now));
             note(&mut outcome.reported_node_2, pulse.flapped(group, NodeId(2), now).is_some());

@@ -3,11 +3,7 @@
 use super::*;
 
 const GROUP: GroupId = GroupId(0);
-const TIMES: Times = Times {
-    heartbeat: Duration::from_millis(100),
-    election_min: Duration::from_millis(400),
-    election_max: Duration::from_millis(800),
-};
+const TIMES: Times = Times { election_min: Duration::from_millis(400), election_max: Duration::from_millis(800) };
 const STEP: Duration = Duration::from_millis(10);
 
 /// A term, and who leads it or wants to. Of two candidates in one term the one with the greater id wins.
@@ -108,7 +104,7 @@ impl World {
                 self.send(to, from, Sent::Answer(strangers));
             }
             Sent::Answer(strangers) => {
-                if !node.pulse.answered(from, Some(strangers), now).is_empty() && node.leads {
+                if !node.pulse.answered(from, strangers, now).is_empty() && node.leads {
                     let vote = node.vote;
                     self.all(to, &Sent::Append(vote));
                 }
@@ -274,31 +270,6 @@ fn who_comes_back_from_a_pause_learns_that_it_leads_no_more() {
 }
 
 #[test]
-fn a_member_that_takes_no_node_heartbeats_gets_those_of_each_group() {
-    let (me, old) = (NodeId(1), NodeId(2));
-    let mut pulse = Pulse::new(me);
-    pulse.add(GROUP, TIMES, Moment::default(), 0);
-    let all = BTreeSet::from([me, old]);
-    let standing = Standing { term: 1, leads: true, voters: vec![all.clone()], members: all, answered: None };
-    let node_heartbeats = |pulse: &mut Pulse, from: u64| {
-        let mut heartbeats = 0;
-        for ms in from..from + 1000 {
-            let now = Moment(Duration::from_millis(ms));
-            pulse.see(GROUP, standing.clone(), now);
-            let due = pulse.turn(now, 0);
-            heartbeats += due.heartbeats.len();
-            assert!(due.next <= (now + META_NODE_HEARTBEAT).lazily());
-        }
-        heartbeats
-    };
-    assert_eq!(node_heartbeats(&mut pulse, 0), 1, "not known yet");
-    pulse.answered(old, None, Moment(Duration::from_millis(999)));
-    assert_eq!(node_heartbeats(&mut pulse, 1000), 10);
-    pulse.answered(old, Some(Vec::new()), Moment(Duration::from_millis(1999)));
-    assert!(node_heartbeats(&mut pulse, 2000) <= 1, "it was upgraded");
-}
-
-#[test]
 fn the_only_voter_leads_at_once() {
     let me = NodeId(1);
     let mut pulse = Pulse::new(me);
@@ -344,7 +315,7 @@ impl Pair {
             self.now = self.now + STEP;
             let (now, members) = (self.now, BTreeSet::from([NodeId(1), Self::FOLLOWER]));
             for _ in self.node_heartbeat_answers.extract_if(.., |at| *at <= now) {
-                self.pulse.answered(Self::FOLLOWER, Some(Vec::new()), now);
+                self.pulse.answered(Self::FOLLOWER, Vec::new(), now);
             }
             let answered = Some(now.since(self.heartbeat_answered));
             let standing = Standing { term: 1, leads: true, voters: vec![members.clone()], members, answered };

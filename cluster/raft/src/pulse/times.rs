@@ -7,8 +7,6 @@ use rookery_base::limits::{META_NODE_HEARTBEAT, SHARD_NODE_HEARTBEAT};
 /// The times of a group.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Times {
-    /// Between two heartbeats, if a member takes no node heartbeats.
-    pub(crate) heartbeat: Duration,
     /// A follower that trusts no leader stands for election after this and a random time, at most the difference to
     /// `election_max`.
     pub(crate) election_min: Duration,

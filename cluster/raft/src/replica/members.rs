@@ -15,7 +15,6 @@ use rookery_proto::raft::CallKind;
 use tokio::time::timeout;
 
 use super::Replica;
-use crate::net::link::CallError;
 use crate::types::Types;
 
 /// A leadership transfer that is not done by then has failed, as far as its caller is concerned.
@@ -68,11 +67,7 @@ impl Replica {
             return true;
         }
         let link = self.peers.link(node, Purpose::Control);
-        match link.call(self.group, CallKind::FetchFiles, Bytes::new(), false).within(PROPOSE_TIMEOUT).await {
-            Ok(_) => true,
-            // A release that does not know the call has no files.
-            Err(error) => matches!(error, CallError::Refused(_, why) if why.starts_with("unknown kind of call")),
-        }
+        link.call(self.group, CallKind::FetchFiles, Bytes::new(), false).within(PROPOSE_TIMEOUT).await.is_ok()
     }
 
     /// Commits a change, and returns the index of its last entry.

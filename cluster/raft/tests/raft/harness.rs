@@ -234,7 +234,6 @@ async fn bind(address: SocketAddr) -> TcpListener {
 fn config(group: GroupId, kept: &Kept) -> GroupConfig {
     let machine = Box::new(Ledger::new(kept.view.clone(), kept.version));
     GroupConfig {
-        heartbeat: Duration::from_millis(150),
         election_min: Duration::from_millis(600),
         election_max: Duration::from_millis(1200),
         snapshot_bytes: kept.snapshot_bytes,

@@ -60,7 +60,6 @@ fn one_that_was_cut_off_does_not_depose_the_leader_when_it_is_back() {
     assert_eq!(cluster.node(away).status().term, term, "pre-vote keeps the term");
 }
 
-/// One heartbeat interval of the harness is 150 ms.
 #[test]
 fn nodes_far_apart_keep_their_leader_and_read() {
     let mut cluster = Cluster::of(3);

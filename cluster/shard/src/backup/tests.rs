@@ -91,13 +91,6 @@ fn the_node_that_has_the_queues_becomes_the_home() {
 }
 
 #[test]
-fn somebody_has_to_queue_for_each_session() {
-    let state = restored(&parts(&shard(3)));
-    let homeless: Vec<_> = state.homeless.keys().cloned().collect();
-    assert_eq!(homeless, [key(1), key(2)], "the session of client 0 has no subscriptions");
-}
-
-#[test]
 fn a_will_without_a_session_is_due_at_once() {
     let will = BackupEntry::Will { key: key(1), epoch: Epoch(4), delay: 5000, message: Bytes::from_static(b"w") };
     let state = restored(&[vec![will]]);

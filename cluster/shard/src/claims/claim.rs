@@ -37,7 +37,7 @@ impl ShardState {
         }
         let Some(record) = self.records.get(&key) else {
             self.bring_will(&key, &claim, will);
-            return self.grant_free(key, claim, out);
+            return self.grant_free(key, claim);
         };
         let holder = record.held.claim.by.incarnation;
         if self.has_ended(holder) {
@@ -45,7 +45,7 @@ impl ShardState {
             self.forget_waiting(&key);
             self.discount(holder);
             self.bring_will(&key, &claim, will);
-            return self.grant_free(key, claim, out);
+            return self.grant_free(key, claim);
         }
         let newest = record.held.epoch.max(record.asked);
         if heard.is_some_and(|heard| heard < newest) {
@@ -79,10 +79,10 @@ impl ShardState {
         }
     }
 
-    fn grant_free(&mut self, key: ClaimKey, claim: Claim, out: &mut Vec<Effect>) -> Outcome {
+    fn grant_free(&mut self, key: ClaimKey, claim: Claim) -> Outcome {
         let epoch = self.next_epoch();
         self.count(claim.by.incarnation);
-        let session = self.attach(&key, &claim, epoch, out);
+        let session = self.attach(&key, &claim, epoch);
         let answer = self.answer(&key, Held { claim, epoch }, session);
         self.records.insert(key, Box::new(Record::new(claim, epoch)));
         answer
@@ -108,7 +108,7 @@ impl ShardState {
 
     /// Lets `claim` wait, in place of an earlier one: the last claim in the log wins.
     fn wait(&mut self, key: ClaimKey, claim: Claim, asked: Option<Epoch>, out: &mut Vec<Effect>) -> Outcome {
-        let Some(record) = self.records.get_mut(&key) else { return self.grant_free(key, claim, out) };
+        let Some(record) = self.records.get_mut(&key) else { return self.grant_free(key, claim) };
         record.asked = asked.unwrap_or(record.asked);
         let Held { claim: Claim { by: holder, .. }, epoch } = record.held;
         let replaced = record.waiting.replace(Box::new(claim));

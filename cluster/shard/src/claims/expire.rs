@@ -30,8 +30,7 @@ impl ShardState {
                 self.vacate(&key, None, out);
             }
         }
-        self.detach_ended(out);
-        self.note_all_homes();
+        self.detach_ended();
         if self.names_ended_incarnation(incarnation) {
             self.sweep = Some(Sweep { after: None });
         }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use rookery_base::ids::{BrokerId, Epoch, Incarnation, QueueId, SessionId};
 
 use super::{Edit, Keeper, Note, NoteAction, NoteCommand, NoteId, NoteOutcome, SessionChange, Stage, Subscribing};
-use crate::{ClaimKey, Effect, Outcome, Refusal, ShardState};
+use crate::{ClaimKey, Outcome, Refusal, ShardState};
 
 fn answer(outcome: NoteOutcome) -> Outcome {
     Outcome::Note(Box::new(outcome))
@@ -23,14 +23,13 @@ impl ShardState {
     pub(crate) fn apply_to_notes(
         &mut self,
         NoteCommand { broker, room, action }: NoteCommand,
-        out: &mut Vec<Effect>,
     ) -> Result<Outcome, Refusal> {
         match action {
             NoteAction::Open { id, by, client, label, is_lossless, edits, first } => {
                 let new = Note { key: ClaimKey { broker, client }, label, is_lossless, ..Note::default() };
                 let note = self.open_note((id, by), new, &edits, room)?;
                 if let (NoteId::Session(_), Some(first)) = (id, first) {
-                    let _ = self.change_session((id, note.clone()), &SessionChange::Subscribe(first), room, out);
+                    let _ = self.change_session((id, note.clone()), &SessionChange::Subscribe(first), room);
                 }
                 let session = self.sessions.get(&note.key).filter(|session| id == NoteId::Session(session.id));
                 return Ok(answer(NoteOutcome::Opened(note, session.map(|session| session.page(None)))));
@@ -43,14 +42,14 @@ impl ShardState {
             NoteAction::End { id, by } => {
                 let note = self.kept_by(broker, id, by)?;
                 if note.stage == Stage::Open && self.holder(&note.key).is_none_or(|held| held.epoch == by.epoch) {
-                    self.end_session(&note.key, out);
+                    self.end_session(&note.key);
                 }
             }
             NoteAction::Leave { id, by, edits } => {
                 let note = Note { keeper: None, ..self.kept_by(broker, id, by)? };
                 self.edit_note(id, note.clone(), &edits, room).unwrap_or_else(|_| self.put_note(id, note));
             }
-            NoteAction::Change(ids, change) => return Ok(self.change_sessions((broker, room), ids, &change, out)),
+            NoteAction::Change(ids, change) => return Ok(self.change_sessions((broker, room), ids, &change)),
             NoteAction::Take { id, from, by, edits } => return self.take_note((broker, id), (from, by), &edits),
             NoteAction::Told(id) => {
                 self.put_note(id, Note { is_unaware: false, ..self.note_if(broker, id, |_| true)? })
@@ -130,7 +129,6 @@ impl ShardState {
         (broker, room): (BrokerId, u64),
         ids: Vec<SessionId>,
         change: &SessionChange,
-        out: &mut Vec<Effect>,
     ) -> Outcome {
         let (mut sessions, mut is_over_limit) = (Vec::new(), false);
         for id in ids {
@@ -138,7 +136,7 @@ impl ShardState {
                 continue;
             };
             let session = (id, note.key.client.clone(), note.keeper);
-            match self.change_session((NoteId::Session(id), note), change, room, out) {
+            match self.change_session((NoteId::Session(id), note), change, room) {
                 Ok(()) => sessions.push(session),
                 Err(_) => is_over_limit = true,
             }
@@ -151,7 +149,6 @@ impl ShardState {
         (id, mut note): (NoteId, Note),
         change: &SessionChange,
         room: u64,
-        out: &mut Vec<Effect>,
     ) -> Result<(), Refusal> {
         let key = note.key.clone();
         let session = self.sessions.get(&key).filter(|it| id == NoteId::Session(it.id)).ok_or(Refusal::Superseded)?;
@@ -162,7 +159,7 @@ impl ShardState {
             SessionChange::Close(edits) => {
                 let _ = self.edit_note(id, note, edits, room);
                 self.end_note(id, Stage::Ended, true);
-                self.end_session(&key, out);
+                self.end_session(&key);
                 return Ok(());
             }
             SessionChange::Unsubscribe(None) => session.subscriptions.keys().map(ended).collect(),
@@ -207,7 +204,7 @@ impl ShardState {
         };
         self.end_note(id, Stage::Overflowed, true);
         // A session with a note has no home that could be told.
-        self.end_session(&key, &mut Vec::new());
+        self.end_session(&key);
         true
     }
 
@@ -224,7 +221,7 @@ impl ShardState {
             (note.key.clone(), note.is_lossless, note.lost_keepers.saturating_add(1));
         self.put_note(id, Note { keeper: None, lost_keepers, stage: Stage::Open, ..note });
         if is_lossless {
-            self.end_session(&key, &mut Vec::new());
+            self.end_session(&key);
         }
     }
 }

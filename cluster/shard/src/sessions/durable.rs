@@ -1,6 +1,4 @@
 //! Sessions that outlive their connections: what a shard knows of them, and when they end (MQTT 5 §4.1).
-//!
-//! Below level 11, their queues and in-flight messages are at the session's home: the worker that served it last.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +16,7 @@ use crate::state::Claim;
 use crate::tick::Timer;
 use crate::worker_api::{Home, Keep, Leave, Owner, SessionGrant, Subscription};
 use crate::{
-    ClaimKey, Claimant, EXPIRY_STEP, Effect, Outcome, Queue, RECALL_BYTES, Refusal, Resumption, ShardLimits, ShardState,
+    ClaimKey, Claimant, EXPIRY_STEP, Outcome, Queue, RECALL_BYTES, Refusal, Resumption, ShardLimits, ShardState,
 };
 
 /// Most bytes of filters that come with the answer to a claim. The answers to hundreds of claims share one message.
@@ -84,21 +82,14 @@ pub(crate) struct Attached {
 
 impl ShardState {
     /// Gives the new holder its session: the client's old one, or a new one.
-    pub(crate) fn attach(
-        &mut self,
-        key: &ClaimKey,
-        claim: &Claim,
-        epoch: Epoch,
-        out: &mut Vec<Effect>,
-    ) -> Option<SessionGrant> {
+    pub(crate) fn attach(&mut self, key: &ClaimKey, claim: &Claim, epoch: Epoch) -> Option<SessionGrant> {
         if claim.clean_start {
-            self.end_session(key, out);
+            self.end_session(key);
         }
         let mut forestalled = None;
         if let Some(session) = self.sessions.get_mut(key) {
             session.owner = claim.owner;
             let ends = session.ends.take();
-            self.homeless.remove(key);
             self.unschedule(key, ends);
             forestalled = self.cancel_will(key);
         } else if claim.session_expiry > 0 {
@@ -151,14 +142,7 @@ impl ShardState {
     }
 
     /// Handles the session and the will of `by`, which no longer serves under `epoch`.
-    pub(crate) fn detach(
-        &mut self,
-        key: &ClaimKey,
-        by: Claimant,
-        epoch: Epoch,
-        leave: Option<Leave>,
-        out: &mut Vec<Effect>,
-    ) {
+    pub(crate) fn detach(&mut self, key: &ClaimKey, by: Claimant, epoch: Epoch, leave: Option<Leave>) {
         let Some(Attached { expiry, session, will, forestalled, .. }) = self.attached.remove(&by) else { return };
         let leave = leave.unwrap_or_else(|| self.lost(key, by.incarnation, expiry));
         if let (Some(Keep { expiry: None, .. }), false, Some(earlier)) = (leave.keep, leave.fire_will, forestalled) {
@@ -171,7 +155,7 @@ impl ShardState {
         }
         let goes_on = mine && self.keep(key, leave.keep);
         if mine && !goes_on {
-            self.end_session(key, out);
+            self.end_session(key);
         }
         if let Some(will) = will.filter(|_| leave.fire_will) {
             let delay = if goes_on { u64::from(will.delay) * 1000 } else { 0 };
@@ -208,19 +192,17 @@ impl ShardState {
             self.ending.insert((ends, key.clone()));
             self.set_timer(ends, Timer::Session(key));
         }
-        self.note_home(key);
         true
     }
 
     /// Ends a session, whether it is served or not.
-    pub(crate) fn end_session(&mut self, key: &ClaimKey, out: &mut Vec<Effect>) {
+    pub(crate) fn end_session(&mut self, key: &ClaimKey) {
         if let Some(session) = self.sessions.get(key) {
             self.end_queue(session.id.into(), Fate::SessionEnded);
         }
         let Some(session) = self.sessions.remove(key) else { return };
         self.end_note(NoteId::Session(session.id), Stage::Ended, false);
         self.names.remove(&session.id);
-        self.homeless.remove(key);
         self.unschedule(key, session.ends);
         let bytes = session.filter_bytes();
         self.recount(key.broker, |tally| {
@@ -230,9 +212,6 @@ impl ShardState {
             self.note_subscription((key.broker, session.id), filter, (Some(*options), None));
         }
         self.forget_if_no_queues(key.broker);
-        if let Some(home) = session.home() {
-            out.push(Effect::Discard { key: key.clone(), session: session.id, home });
-        }
         // A will that waits for its delay is due when the session ends (MQTT-3.1.2-8).
         self.fire_due(key);
     }
@@ -245,7 +224,7 @@ impl ShardState {
     }
 
     /// Ends expired sessions. Each turn removes an entry of `ending`, even if no session belongs to it.
-    pub(crate) fn end_overdue(&mut self, out: &mut Vec<Effect>) {
+    pub(crate) fn end_overdue(&mut self) {
         // Replicas of 0.1.0 end all at once, and all replicas must decide alike.
         let mut left = if self.has_queues() { EXPIRY_STEP } else { usize::MAX };
         while left > 0
@@ -254,13 +233,13 @@ impl ShardState {
         {
             left -= 1;
             if self.sessions.get(&key).is_some_and(|session| session.ends == Some(ends)) {
-                self.end_session(&key, out);
+                self.end_session(&key);
             }
         }
     }
 
     /// Treats the claimants of ended incarnations as lost connections.
-    pub(crate) fn detach_ended(&mut self, out: &mut Vec<Effect>) {
+    pub(crate) fn detach_ended(&mut self) {
         let ended: Vec<(Claimant, ClaimKey)> = self
             .attached
             .iter()
@@ -269,7 +248,7 @@ impl ShardState {
             .collect();
         for (by, key) in ended {
             match self.records.get(&key).map(|record| record.held) {
-                Some(held) if held.claim.by == by => self.detach(&key, by, held.epoch, None, out),
+                Some(held) if held.claim.by == by => self.detach(&key, by, held.epoch, None),
                 _ => drop(self.attached.remove(&by)),
             }
         }

@@ -15,7 +15,7 @@ impl ShardState {
         due.iter().for_each(|key| drop(self.take_due(key)));
         let sessions = self.sessions.range(&first..).map(|(key, _)| key);
         let sessions: Vec<ClaimKey> = sessions.take_while(of).take(FORGET_STEP).cloned().collect();
-        sessions.iter().for_each(|key| self.end_session(key, out));
+        sessions.iter().for_each(|key| self.end_session(key));
         self.forget_shared(broker, FORGET_STEP);
         let firing = self.firing.range((first, Epoch(0))..).map(|(name, _)| name);
         let firing: Vec<_> = firing.take_while(|(key, _)| of(&key)).take(FORGET_STEP).cloned().collect();

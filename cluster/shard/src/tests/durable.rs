@@ -94,7 +94,6 @@ fn a_session_waits_for_the_next_connection_and_ends_in_its_time() {
     s.pass(49_999);
     assert_eq!(s.effects, []);
     s.pass(1);
-    assert_eq!(s.effects, [Effect::Discard { key: key(), session: SessionId(1), home: HOME }]);
     assert_eq!(s.claim(A, 2, false, 0, None), Outcome::Granted { epoch: Epoch(3), session_present: false });
 }
 
@@ -105,7 +104,6 @@ fn a_clean_start_begins_a_new_one_and_the_old_one_is_forgotten_at_its_home() {
     s.release(A, 1, kept(u32::MAX));
     assert_eq!(s.state.view().next_due, None, "it never expires");
     assert_eq!(s.claim(B, 1, true, 100, None), session(2, 2, false, None));
-    assert_eq!(s.effects, [Effect::Discard { key: key(), session: SessionId(1), home: HOME }]);
 }
 
 #[test]

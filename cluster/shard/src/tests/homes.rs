@@ -1,4 +1,4 @@
-//! Who queues for a session without a connection after its home is gone.
+//! Logs of 0.1.0 replay to the same homes of sessions.
 
 use rookery_base::ids::{
     BrokerId, Epoch, Incarnation, IncarnationNumber, NodeId, Nonce, Sequence, SessionId, WorkerId,
@@ -47,23 +47,18 @@ fn kept() -> ShardState {
     state
 }
 
-fn homeless(state: &ShardState) -> Vec<(SessionId, Option<Home>)> {
-    let restored = ShardState::restore(&state.snapshot()).expect("a snapshot");
-    assert_eq!(restored.homeless, state.homeless);
-    state.view().homeless.values().copied().collect()
+fn home(state: &ShardState) -> Option<Home> {
+    state.sessions[&key()].home()
 }
 
 #[test]
-fn a_session_is_homeless_once_the_incarnation_of_its_home_has_ended() {
+fn the_first_offer_replaces_a_home_that_has_ended() {
     let mut state = kept();
-    assert_eq!(homeless(&state), []);
     state.apply(Command::Expire { incarnation: A }, &mut Vec::new());
-    assert_eq!(homeless(&state), [(ID, Some(AT_A))]);
     let describe = Proposal::Describe { key: key(), session: ID, after: None };
     let subscriptions = vec![("t".into(), 1)];
     assert_eq!(propose(&mut state, B, describe), Outcome::Subscriptions { subscriptions, more: false });
     assert_eq!(rehome(&mut state, Some(AT_A), AT_B), Outcome::Moved { epoch: Epoch(2) });
-    assert_eq!(homeless(&state), []);
     // The node that was its home comes back too late, and is told the new home.
     assert_eq!(rehome(&mut state, Some(AT_A), AGAIN), Outcome::Kept { home: Some(AT_B) });
     assert_eq!(
@@ -81,10 +76,8 @@ fn nobody_takes_a_session_from_a_connection() {
     claim(&mut state, B, 1);
     assert_eq!(rehome(&mut state, Some(AT_A), AT_B), Outcome::Refused(Refusal::Superseded));
     state.apply(Command::Expire { incarnation: A }, &mut Vec::new());
-    assert_eq!(homeless(&state), [], "a served session needs no home");
     state.apply(Command::Expire { incarnation: B }, &mut Vec::new());
-    assert_eq!(homeless(&state).len(), 1);
-    let last = homeless(&state)[0].1;
+    let last = home(&state);
     assert_eq!(rehome(&mut state, last, AT_B), Outcome::Refused(Refusal::Expired));
     let other = Proposal::Rehome { key: key(), session: SessionId(9), from: None, to: AGAIN };
     assert_eq!(propose(&mut state, AGAIN.incarnation, other), Outcome::Refused(Refusal::Superseded));
@@ -99,7 +92,7 @@ fn what_a_node_had_before_the_session_was_served_elsewhere_counts_no_more() {
     claim(&mut state, B, 1);
     state.apply(Command::Expire { incarnation: B }, &mut Vec::new());
     let last = Some(Home { incarnation: B, worker: WorkerId(0) });
-    assert_eq!(homeless(&state), [(ID, last)], "the last home may have the queue on disk");
+    assert_eq!(home(&state), last, "the last home may have the queue on disk");
     assert_eq!(rehome(&mut state, Some(AT_A), AGAIN), Outcome::Kept { home: last });
     assert!(matches!(rehome(&mut state, last, AGAIN), Outcome::Moved { .. }));
 }

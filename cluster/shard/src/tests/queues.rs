@@ -3,6 +3,7 @@
 mod costs;
 mod endings;
 mod filters;
+mod migration;
 mod notes;
 mod partitions;
 mod resuming;

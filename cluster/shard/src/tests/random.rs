@@ -159,7 +159,6 @@ impl World {
             Effect::Revoke { key, holder, epoch } => {
                 assert_eq!(self.grants.get(&(key.clone(), *epoch)), Some(holder));
             }
-            Effect::Discard { .. } => panic!("no session outlives its connection here"),
         }
     }
 

@@ -17,11 +17,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use rookery_base::clock::Moment;
-use rookery_base::ids::{BrokerId, Epoch, GroupId, Incarnation, NodeId, Nonce, WillName};
+use rookery_base::ids::{BrokerId, Epoch, GroupId, Incarnation, NodeId, WillName};
 use rookery_base::level::Level;
 use rookery_base::limits::CLAIM_RESEND;
 use rookery_shard::worker_api::{EventBatch, EventsPublished, FiringWill};
-use rookery_shard::{ClaimKey, Claimant, Command, Effect, Proposal, ShardView};
+use rookery_shard::{ClaimKey, Command, Effect, Proposal, ShardView};
 use rookery_storage::retained::Time;
 
 use self::deleted_brokers::DeletedBrokers;
@@ -293,11 +293,6 @@ fn notice(effect: Effect) -> Notice {
     match effect {
         Effect::Revoke { key, holder, epoch } => Notice { to: holder, key, kind: NoticeKind::Revoked { epoch } },
         Effect::Grant { key, to, epoch, session } => Notice { to, key, kind: NoticeKind::Granted { epoch, session } },
-        Effect::Discard { key, session, home } => {
-            // For a worker, and not for a connection.
-            let to = Claimant { incarnation: home.incarnation, nonce: Nonce(0) };
-            Notice { to, key, kind: NoticeKind::Discard { session, worker: home.worker } }
-        }
         Effect::Refuse { key, to, why } => Notice { to, key, kind: NoticeKind::Refused(why) },
     }
 }

@@ -280,10 +280,6 @@ impl Registry {
             NoticeKind::Revoked { epoch } => self.revoked(notice.key, notice.to, epoch),
             NoticeKind::Refused(Refusal::Outdated) => self.claim_again(now, notice.to),
             NoticeKind::Refused(why) => self.refuse(notice.to, refusal(why)),
-            NoticeKind::Discard { session, worker } => {
-                let ClaimKey { broker, client } = notice.key;
-                vec![Action::Post(worker, ClaimEvent::Discard { broker, client, session })]
-            }
         };
         self.with_timer(actions)
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use rookery_base::ids::{Epoch, GroupId};
-use rookery_shard::{Effect, Homeless, ShardView};
+use rookery_shard::{Effect, ShardView};
 
 /// Effects of one shard that wait for its leader. More are dropped: the leader finds everything in the shard's state.
 const MAX_EFFECTS: usize = 65_536;
@@ -78,12 +78,6 @@ impl ShardViews {
     /// All shards.
     pub fn all(&self) -> impl Iterator<Item = (GroupId, &ShardView)> {
         self.shards.iter().map(|(group, replica)| (*group, &replica.view))
-    }
-
-    /// The shards that have sessions without a connection and a home, with these sessions.
-    pub fn homeless(&self) -> Vec<(GroupId, Homeless)> {
-        let some = self.all().filter(|(_, view)| !view.homeless.is_empty());
-        some.map(|(group, view)| (group, view.homeless.clone())).collect()
     }
 }
 

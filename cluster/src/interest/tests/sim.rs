@@ -196,7 +196,7 @@ impl World {
         };
         self.wires.insert((from, to), wire);
         self.input(to, Input::Opened { peer: from_incarnation, link });
-        // Now and then, the peer answers as one of 0.1.0.
+        // Now and then, the peer asks for all filters again.
         let resumes = self.nodes[&to].exchange.has_filters_of(from_incarnation) && !link.is_multiple_of(4);
         self.input(from, Input::Connected { peer: to_incarnation, link, resumes });
     }

@@ -4,7 +4,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rookery_base::ids::{Incarnation, NodeId};
-use rookery_base::level::Level;
 use rookery_base::limits::{LEASE, LEASE_ANSWER};
 use rookery_base::names::named;
 use tracing::{error, info, warn};
@@ -42,7 +41,7 @@ impl Lease {
             it.meta.has_ended(incarnation),
             it.meta.has_left_groups(incarnation.node),
         );
-        let nodes = (it.meta.level() >= Level::QUARANTINE).then_some(status.voters.len() + status.learners.len());
+        let nodes = status.voters.len() + status.learners.len();
         let flapped = it.consensus.flapped(it.group, incarnation.node);
         let request = Request { incarnation, asked, round, disk_hangs, live, ended, has_left, nodes, flapped };
         let verdict = it.table.lock().answer(it.clock.now(), status.leads.then_some(status.term), request);

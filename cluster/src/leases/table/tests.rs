@@ -22,7 +22,7 @@ fn request(incarnation: Incarnation, asked: Moment) -> Request {
         live: true,
         ended: false,
         has_left: false,
-        nodes: None,
+        nodes: 1,
         flapped: None,
     }
 }
@@ -104,7 +104,7 @@ fn a_report_counts_only_from_a_node_with_steady_links() {
     for second in 0..=15 {
         let now = at(second * 1000);
         for node in (1..=3).filter(|node| *node != 3 || !(3..5).contains(&second)) {
-            let request = Request { nodes: Some(3), ..request(incarnation(node), now) };
+            let request = Request { nodes: 3, ..request(incarnation(node), now) };
             assert_eq!(t.answer(now, Some(1), request), Verdict::Granted);
         }
         if second >= 4 {

@@ -5,8 +5,7 @@ use std::collections::VecDeque;
 use rookery_base::ids::BrokerId;
 
 use super::ranges::Search;
-use super::scan::key;
-use super::{Digests, Part, Range, Time, differing};
+use super::{Digests, Part, Range, Time};
 
 /// A request to the peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,15 +14,6 @@ pub enum Ask {
     Digests(Option<BrokerId>),
     /// What differs in these ranges of a broker. Each comes with this node's sum.
     Ranges(BrokerId, Vec<(Range, u64)>),
-    /// Records of one broker, from a peer that knows no ranges.
-    Records {
-        /// The broker.
-        broker: BrokerId,
-        /// The buckets, as a bit mask.
-        buckets: u64,
-        /// Only topics after this one.
-        after: Option<String>,
-    },
 }
 
 /// The result of a comparison.
@@ -68,16 +58,12 @@ pub enum Next {
 #[derive(Debug)]
 pub struct Comparison {
     copied: Copied,
-    /// Brokers of the last answer that differ, with their buckets and this node's sum. The first one is being copied.
-    differ: VecDeque<(BrokerId, u64, u64)>,
+    /// Brokers of the last answer that differ, with this node's sum. The first one is being copied.
+    differ: VecDeque<(BrokerId, u64)>,
     /// The broker after which the next digests begin, if there are more.
     more: Option<BrokerId>,
     /// The broker after which the last digests began.
     digests_after: Option<BrokerId>,
-    /// The topic after which the last records began, as a sort key.
-    records_after: Option<String>,
-    /// Whether the peer compares ranges. Releases up to 0.1.0 only send whole buckets.
-    by_ranges: bool,
     /// The search in the first broker that differs.
     search: Search,
 }
@@ -86,21 +72,8 @@ impl Comparison {
     /// A new comparison, and its first request.
     pub fn begin() -> (Self, Ask) {
         let copied = Copied { sound: true, effect: CopyEffect::NONE };
-        let it = Self {
-            copied,
-            differ: VecDeque::new(),
-            more: None,
-            digests_after: None,
-            records_after: None,
-            by_ranges: false,
-            search: Search::default(),
-        };
+        let it = Self { copied, differ: VecDeque::new(), more: None, digests_after: None, search: Search::default() };
         (it, Ask::Digests(None))
-    }
-
-    /// Sets whether the peer answers [`Ask::Ranges`].
-    pub fn use_ranges(&mut self, known: bool) {
-        self.by_ranges = known;
     }
 
     /// Handles digests. `more` says that further brokers follow, and `sound` that the peer has everything it ever
@@ -119,10 +92,10 @@ impl Comparison {
         for (broker, theirs) in theirs {
             let ours = ours(*broker);
             if ours != *theirs {
-                self.differ.push_back((*broker, differing(&ours, theirs), ours.into_iter().fold(0, u64::wrapping_add)));
+                self.differ.push_back((*broker, ours.into_iter().fold(0, u64::wrapping_add)));
             }
         }
-        self.next(None)
+        self.next()
     }
 
     /// Handles the answers for the first ranges of a request, whose records had `effect`. `ours` gives this node's sum
@@ -138,29 +111,14 @@ impl Comparison {
         let ranges = self.search.next(answers, ours)?;
         if ranges.is_empty() {
             self.differ.pop_front();
-            return Some(self.next(None));
+            return Some(self.next());
         }
         Some(Next::Ask(Ask::Ranges(self.differ.front()?.0, ranges)))
     }
 
-    /// Handles records, whose effect was `effect`. The next ones begin after the topic `after`, if there are more.
-    pub fn on_records(&mut self, effect: CopyEffect, after: Option<String>) -> Next {
-        self.copied.effect = self.copied.effect.and(effect);
-        let sorted = after.as_deref().map(key);
-        let after = after.filter(|_| sorted > self.records_after);
-        self.records_after = sorted.filter(|_| after.is_some());
-        if after.is_none() {
-            self.differ.pop_front();
-        }
-        self.next(after)
-    }
-
-    fn next(&mut self, after: Option<String>) -> Next {
-        if let Some((broker, buckets, sum)) = self.differ.front().copied() {
-            if self.by_ranges {
-                return Next::Ask(Ask::Ranges(broker, vec![(self.search.begin(), sum)]));
-            }
-            return Next::Ask(Ask::Records { broker, buckets, after });
+    fn next(&mut self) -> Next {
+        if let Some((broker, sum)) = self.differ.front().copied() {
+            return Next::Ask(Ask::Ranges(broker, vec![(self.search.begin(), sum)]));
         }
         match self.more.take() {
             Some(broker) => {
@@ -186,17 +144,15 @@ mod tests {
     #[test]
     fn it_asks_for_all_that_differs_page_by_page() {
         let ours = |broker: BrokerId| if broker == BrokerId(2) { sums(2) } else { [0; BUCKETS] };
-        let of = |broker, buckets, after: Option<&str>| {
-            Next::Ask(Ask::Records { broker: BrokerId(broker), buckets, after: after.map(str::to_owned) })
-        };
+        let of = |broker| Next::Ask(Ask::Ranges(BrokerId(broker), vec![(Range::default(), 0)]));
         let (mut it, first) = Comparison::begin();
         assert_eq!(first, Ask::Digests(None));
         let page = [(BrokerId(1), sums(0)), (BrokerId(2), sums(2)), (BrokerId(3), sums(5))];
-        assert_eq!(it.on_digests(&page, true, true, ours), of(1, 1, None));
+        assert_eq!(it.on_digests(&page, true, true, ours), of(1));
         let effect = |agrees, gained: Option<u64>| CopyEffect { agrees, gained: gained.map(Time) };
-        assert_eq!(it.on_records(effect(true, Some(5)), Some("t".into())), of(1, 1, Some("t")));
-        assert_eq!(it.on_records(effect(false, Some(4)), None), of(3, 32, None));
-        assert_eq!(it.on_records(effect(true, None), None), Next::Ask(Ask::Digests(Some(BrokerId(3)))));
+        let mut answer = |effect| it.on_ranges(effect, true, &[Vec::new()], |_| 0);
+        assert_eq!(answer(effect(false, Some(4))), Some(of(3)));
+        assert_eq!(answer(effect(true, Some(5))), Some(Next::Ask(Ask::Digests(Some(BrokerId(3))))));
         let done = Next::Done(Copied { sound: false, effect: effect(false, Some(4)) });
         assert_eq!(
             it.on_digests(&[], true, false, ours),
@@ -207,26 +163,10 @@ mod tests {
 
     #[test]
     fn a_peer_that_goes_in_circles_is_not_asked_for_ever() {
-        let effect = CopyEffect { agrees: true, gained: None };
-        let ours = |_| [0; BUCKETS];
-        let of = |broker, after: Option<&str>| {
-            Next::Ask(Ask::Records { broker: BrokerId(broker), buckets: 1, after: after.map(str::to_owned) })
-        };
         let (mut it, _) = Comparison::begin();
-        assert_eq!(it.on_digests(&[(BrokerId(1), sums(0)), (BrokerId(5), sums(0))], true, true, ours), of(1, None));
-        // Topics below another one follow it directly.
-        for after in ["a", "a/b", "a b"] {
-            assert_eq!(it.on_records(effect, Some(after.into())), of(1, Some(after)));
-        }
-        assert_eq!(it.on_records(effect, Some("a/b".into())), of(5, None));
-        assert_eq!(
-            it.on_records(effect, Some("a".into())),
-            of(5, Some("a")),
-            "topics of another broker begin from the start"
-        );
-        assert_eq!(it.on_records(effect, Some("a".into())), Next::Ask(Ask::Digests(Some(BrokerId(5)))));
-        let done = Next::Done(Copied { sound: true, effect });
-        assert_eq!(it.on_digests(&[(BrokerId(5), ours(BrokerId(5)))], true, true, ours), done);
+        let mut answer = || it.on_digests(&[(BrokerId(5), sums(0))], true, true, |_| sums(0));
+        assert_eq!(answer(), Next::Ask(Ask::Digests(Some(BrokerId(5)))));
+        assert_eq!(answer(), Next::Done(Copied { sound: true, effect: CopyEffect::NONE }));
     }
 
     #[test]

@@ -8,11 +8,6 @@ pub const BUCKETS: usize = 64;
 /// One sum for each bucket of a broker. Nodes with the same messages have the same sums.
 pub type Digests = [u64; BUCKETS];
 
-/// The buckets in which two brokers' digests differ, as a bit mask.
-pub fn differing(ours: &Digests, theirs: &Digests) -> u64 {
-    ours.iter().zip(theirs).enumerate().fold(0, |mask, (bucket, (a, b))| mask | u64::from(a != b) << bucket)
-}
-
 /// The bucket of a topic. It is the same on all nodes and in all versions.
 pub(super) fn bucket(topic: &str) -> usize {
     (hash(0, topic.as_bytes()) % BUCKETS as u64) as usize

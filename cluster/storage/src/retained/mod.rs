@@ -30,7 +30,7 @@ mod tree;
 
 pub use catch_up::CatchUp;
 pub use comparison::{Ask, Comparison, Copied, CopyEffect, Next};
-pub use digest::{BUCKETS, Digests, differing};
+pub use digest::{BUCKETS, Digests};
 pub use ranges::{Part, Range};
 pub use record::{Record, Stamp, Time};
 pub use replication::Replication;

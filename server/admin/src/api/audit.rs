@@ -103,7 +103,7 @@ type Tenant = (Scope, Option<NamespaceId>);
 /// What the audit log gets to know of one call.
 #[derive(Default)]
 pub(super) struct Trail {
-    /// Empty if the call only reads, or if a node does not know the audit log yet.
+    /// Empty if the call only reads, or during the migration from 0.0.1, which has no audit log.
     record: OnceLock<(Tenant, AuditEvent)>,
     /// Whether it was proposed.
     told: AtomicBool,

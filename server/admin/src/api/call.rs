@@ -13,7 +13,7 @@ use super::audit::{About, Trail};
 use super::authenticate::Identity;
 use super::parse::{modified_on, request_id};
 use super::refused::Why;
-use super::{Access, ApiError, ApiErrorKind, ApiResult, Caller, KeyRule, Service, Writer};
+use super::{Access, ApiError, ApiErrorKind, ApiResult, Caller, KeyRule, Service, Writer, migrate};
 
 /// Who asks for an action, and under which conditions.
 pub struct Call {
@@ -113,6 +113,9 @@ impl Call {
 
     async fn identify(self, access: Access) -> ApiResult<(Caller, Identity)> {
         let (identity, state) = self.service.identify(&self, access.is_local).await?;
+        if !access.works_in_migration {
+            migrate::is_finished(&state).map_err(|why| ApiError::new(ApiErrorKind::Unavailable, why))?;
+        }
         let scope = match self.account {
             None => identity.scope,
             Some(account) if identity.scope.covers(account) && state.account(account).is_some() => {

@@ -1,9 +1,8 @@
 //! Refuses topic filters that are valid, but cannot do what their author means. Only new filters are checked: stored
 //! ones and those in issued tokens keep their literal meaning.
 
-use rookery_base::topics::{CLIENT_ID_VARIABLE, TopicRules, VARIABLES, bridge_of_state_topic, validate_filter};
+use rookery_base::topics::{TopicRules, VARIABLES, bridge_of_state_topic, validate_filter};
 use rookery_edge::auth::{Rights, TopicAcl};
-use rookery_metadata::{Level, State};
 use rookery_proto::admin;
 
 use super::error::ApiError;
@@ -45,14 +44,6 @@ pub(crate) fn check_rights(publish: &[String], subscribe: &[String]) -> Result<(
     publish.iter().try_for_each(|filter| check_published(filter))
 }
 
-/// Refuses `what` while a node of release 0.1.0 may be in the cluster, which would misread it.
-pub(crate) fn check_upgraded(state: &State, what: &str) -> Result<(), ApiError> {
-    match state.level() >= Level::IDENTITIES {
-        true => Ok(()),
-        false => Err(ApiError::precondition(format!("{what} needs this release on every node: finish the upgrade"))),
-    }
-}
-
 /// Longest filter with `+` for a list, bytes. A search copies it at each step.
 const MAX_SEARCH_BYTES: usize = 1024;
 
@@ -64,15 +55,6 @@ pub(crate) fn check_plain(filter: &str) -> Result<(), ApiError> {
         return Err(ApiError::invalid(format!("a filter with + must have at most {MAX_SEARCH_BYTES} bytes")));
     }
     if filter.starts_with("$share/") { Err(wrong(&"it cannot be a shared subscription")) } else { Ok(()) }
-}
-
-/// Refuses variables that some node may not know.
-pub(crate) fn check_variables<'a>(
-    state: &State,
-    filters: impl IntoIterator<Item = &'a String>,
-) -> Result<(), ApiError> {
-    let new = filters.into_iter().find(|filter| filter.replace(CLIENT_ID_VARIABLE, "").contains("${"));
-    new.map_or(Ok(()), |filter| check_upgraded(state, &format!("the variable in {filter:?}")))
 }
 
 /// Parses the topics of users, anonymous clients or certificates.

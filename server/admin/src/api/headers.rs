@@ -3,9 +3,8 @@
 use rookery_base::ids::BrokerId;
 use rookery_edge::auth::{Headers, seal_headers};
 use rookery_edge::outbound::{check_headers, is_same_origin};
-use rookery_metadata::{Level, SecretHeaders};
+use rookery_metadata::SecretHeaders;
 
-use super::filters::check_upgraded;
 use super::{ApiError, ApiResult, Caller};
 
 const MAX_HEADERS: usize = 16;
@@ -22,7 +21,6 @@ pub fn headers_change(caller: &Caller, broker: BrokerId, lines: &[String]) -> Ap
     if lines.is_empty() {
         return Ok(None);
     }
-    check_upgraded(&caller.state, "a header")?;
     let headers = (lines != [NONE]).then(|| parse(lines)).transpose().map_err(ApiError::invalid)?;
     Ok(Some(headers.map(|it| seal_headers(broker, it, &caller.sealer_for(&caller.state), caller.rng.as_ref()))))
 }
@@ -30,14 +28,13 @@ pub fn headers_change(caller: &Caller, broker: BrokerId, lines: &[String]) -> Ap
 /// The change of the headers if only the URL changes. They never follow it to another server, where whoever may change the
 /// URL could read them. That holds also for headers that somebody sets at this moment.
 pub fn headers_after_move(
-    caller: &Caller,
     kept: Option<&SecretHeaders>,
     old_url: &str,
     new_url: &str,
 ) -> ApiResult<Option<Option<SecretHeaders>>> {
     match kept {
         _ if is_same_origin(old_url, new_url) => Ok(None),
-        None => Ok((caller.state.level() >= Level::IDENTITIES).then_some(None)),
+        None => Ok(Some(None)),
         Some(_) => Err(ApiError::precondition("the URL leads to another server: give the headers again, or `none`")),
     }
 }

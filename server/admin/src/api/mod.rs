@@ -18,6 +18,7 @@ pub mod grpc;
 pub(crate) mod headers;
 pub mod health;
 pub(crate) mod idle;
+pub mod migrate;
 mod page;
 pub(crate) mod parse;
 mod ports;

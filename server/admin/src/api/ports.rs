@@ -111,6 +111,4 @@ pub struct BackupPart {
     pub items: Vec<Bytes>,
     /// Where the next part begins; empty after the last one.
     pub next: Bytes,
-    /// The names of nodes that are down, and whose queues are therefore missing.
-    pub absent: Vec<String>,
 }

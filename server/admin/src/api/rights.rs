@@ -12,6 +12,7 @@ pub struct Access {
     /// What needs the role, for the error.
     what: &'static str,
     pub(super) is_local: bool,
+    pub(super) works_in_migration: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -24,7 +25,8 @@ enum Reach {
 
 impl Access {
     /// Any role, if the token covers what the action names.
-    pub const VIEWER: Self = Self { role: Role::Viewer, reach: Reach::Named, what: "this", is_local: false };
+    pub const VIEWER: Self =
+        Self { role: Role::Viewer, reach: Reach::Named, what: "this", is_local: false, works_in_migration: false };
     /// The same, for users and administrators.
     pub const USER: Self = Self { role: Role::User, ..Self::VIEWER };
     /// The same, for administrators.
@@ -46,6 +48,11 @@ impl Access {
     /// This node's copy of the metadata is enough, so the action also works without a majority.
     pub const fn local(self) -> Self {
         Self { is_local: true, ..self }
+    }
+
+    /// The action also works while the cluster migrates old data, because the operator needs it to end the migration.
+    pub const fn in_migration(self) -> Self {
+        Self { works_in_migration: true, ..self }
     }
 
     /// Names what needs the role, such as `to publish`.

@@ -7,7 +7,7 @@ use std::ops::Deref;
 use ring::digest;
 use rookery_base::ids::{CellId, LogIndex, NamespaceId, RequestId};
 use rookery_edge::auth::Seed;
-use rookery_metadata::{CommandBody, Created, Level, Scope};
+use rookery_metadata::{CommandBody, Created, Scope};
 
 use super::{ApiError, ApiErrorKind, ApiResult, Caller};
 
@@ -70,7 +70,7 @@ impl Writer {
             self.call.trail.mark_told();
             return Ok((self.state.applied(), outcome.clone().into_result()?));
         }
-        self.propose(self.request, self.recorded(command()?)?).await
+        self.propose(self.request, self.recorded(command()?)).await
     }
 
     /// Writes a change that may forbid what was allowed, and waits until every node respects it (P2).
@@ -88,7 +88,7 @@ impl Writer {
     /// Writes a part of a change before [`Writer::write`] writes the last one. A retry writes such a part again.
     pub(crate) async fn write_part(&self, command: CommandBody) -> ApiResult<()> {
         self.service().check_again(self)?;
-        self.propose(None, self.recorded(command)?).await.map(drop)
+        self.propose(None, self.recorded(command)).await.map(drop)
     }
 
     /// Writes what belongs to the action, without a further audit record. With `part`, which names it within the
@@ -163,16 +163,11 @@ impl Writer {
     }
 
     /// The command with its audit record, on the condition that the caller set.
-    fn recorded(&self, command: CommandBody) -> ApiResult<CommandBody> {
-        Ok(self.call.trail.with(match self.call.modified_on {
+    fn recorded(&self, command: CommandBody) -> CommandBody {
+        self.call.trail.with(match self.call.modified_on {
             None => command,
-            Some(_) if self.state.level() < Level::CONDITIONAL_CHANGES => {
-                return Err(ApiError::precondition(
-                    "a change can depend on what was read before only when every node of the cluster runs this release",
-                ));
-            }
             Some(modified_on) => CommandBody::IfUnchanged { modified_on, change: Box::new(command) },
-        }))
+        })
     }
 
     async fn propose(&self, request: Option<RequestId>, body: CommandBody) -> ApiResult<(LogIndex, Option<Created>)> {

@@ -79,7 +79,7 @@ async fn a_token_that_expires_makes_none_that_outlives_it() {
 
 #[tokio::test]
 async fn an_access_token_of_an_ingest_makes_no_key() {
-    let world = World::at_latest_level().await;
+    let world = World::with_broker().await;
     world.call(&world.token).run(resources::ingest::actions::create, new_ingest("i", "/data")).await.unwrap();
     let asked =
         ingest::CreateKeyRequest { ingest: Some(ingest_named("i")), scopes: vec!["admin".into()], ..<_>::default() };

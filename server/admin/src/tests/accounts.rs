@@ -50,7 +50,7 @@ async fn who_is_good_for_one_account_sees_that_one_and_changes_none() {
 
 #[tokio::test]
 async fn a_second_account_is_created_used_and_deleted() {
-    let world = World::at_latest_level().await;
+    let world = World::with_broker().await;
     let mut accounts = AccountsClient::new(world.channel.clone());
     let create = admin::CreateAccountRequest { name: "acme".into(), request_id: "a".repeat(32), ..<_>::default() };
     let made = accounts.create(world.ask(create.clone())).await.unwrap().into_inner();
@@ -109,7 +109,7 @@ async fn accounts_over_rest_and_the_first_one_stays() {
 
 #[tokio::test]
 async fn the_refused_calls_of_one_tenant_keep_those_of_no_other_out_of_the_audit_log() {
-    let world = World::at_latest_level().await;
+    let world = World::with_broker().await;
     for (account, calls) in [(1, 70), (2, 1)] {
         let viewer = world.with_role(Role::Viewer, Scope::Account(AccountId(account)), None).await;
         for _ in 0..calls {

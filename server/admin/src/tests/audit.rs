@@ -19,7 +19,7 @@ fn told(record: &admin::AuditRecord) -> (&str, &str, &str, &str) {
 
 #[tokio::test]
 async fn what_was_done_and_refused_is_in_the_log() {
-    let world = World::at_latest_level().await;
+    let world = World::with_broker().await;
     let viewer = world.with_role(Role::Viewer, Scope::Account(AccountId(1)), None).await;
     let (namespace, broker) = ("demo".to_owned(), "hello".to_owned());
     let hook = Some("https://hook.example/s3cret".to_owned());
@@ -86,7 +86,7 @@ async fn what_was_done_and_refused_is_in_the_log() {
 
 #[tokio::test]
 async fn long_texts_do_not_keep_a_call_out_of_the_log() {
-    let world = World::at_latest_level().await;
+    let world = World::with_broker().await;
     let client_ids = (0..60).map(|n| format!("{n}{}", "x".repeat(900))).collect();
     let issue = admin::IssueRequest { namespace: "demo".into(), broker: "hello".into(), client_ids, ..<_>::default() };
     assert_eq!(world.brokers().issue(world.ask(issue)).await.unwrap().into_inner().credentials.len(), 60);
@@ -99,7 +99,7 @@ async fn long_texts_do_not_keep_a_call_out_of_the_log() {
 
 #[tokio::test]
 async fn administrators_of_a_part_read_what_concerns_it() {
-    let world = World::at_latest_level().await;
+    let world = World::with_broker().await;
     world.create_namespace("shop", "").await.unwrap();
     world.create_broker("shop", "orders").await.unwrap();
     world.create_broker("demo", "other").await.unwrap();
@@ -126,7 +126,7 @@ async fn without_the_level_nothing_is_written_and_everything_works() {
 
 #[tokio::test]
 async fn a_secret_in_the_wrong_place_is_not_written_down() {
-    let world = World::at_latest_level().await;
+    let world = World::with_broker().await;
     world.create_broker("demo", "other").await.unwrap();
     let issue = admin::IssueRequest {
         namespace: "demo".into(),
@@ -154,7 +154,7 @@ async fn a_secret_in_the_wrong_place_is_not_written_down() {
 
 #[tokio::test]
 async fn nobody_takes_a_backup_without_its_first_part() {
-    let world = World::at_latest_level().await;
+    let world = World::with_broker().await;
     let after = Bytes::from_static(br#"{"Metadata":{"Accounts":null}}"#);
     let asked = admin::BackupRequest { seal: Bytes::from_static(&[7; 32]), after };
     let refused = ClusterClient::new(world.channel.clone()).backup(world.ask(asked)).await.unwrap_err();
@@ -164,7 +164,7 @@ async fn nobody_takes_a_backup_without_its_first_part() {
 #[tokio::test]
 async fn each_part_of_the_log_says_how_many_records_are_missing_in_it() {
     use rookery_metadata::{AuditRecord, Ended, Entry};
-    let world = World::at_latest_level().await;
+    let world = World::with_broker().await;
     let record = AuditRecord { at: <_>::default(), event: <_>::default(), ended: Ended::Done };
     let entries = [5, 6, 9].map(|number| Entry::Audited { number, record: record.clone() }).to_vec();
     world.metadata.propose(CommandBody::Restore { entries }).await.unwrap().1.into_result().unwrap();
@@ -176,7 +176,7 @@ async fn each_part_of_the_log_says_how_many_records_are_missing_in_it() {
 
 #[tokio::test]
 async fn a_secret_is_not_handed_out_if_the_action_forgets_to_write_its_record() {
-    let world = World::at_latest_level().await;
+    let world = World::with_broker().await;
     let forgetful =
         async |call: Call, ()| call.audited(Access::USER, "show secret", Caller::about).await.map(|_| "secret");
     assert_eq!(

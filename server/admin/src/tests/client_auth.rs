@@ -53,7 +53,7 @@ impl World {
 
 #[tokio::test]
 async fn a_broker_moves_from_tokens_to_certificates_of_its_own_authority() {
-    let world = World::at_latest_level().await;
+    let world = World::with_broker().await;
     let proof = || world.metadata.view().auth_type(world.metadata.view().find_broker("demo", "hello").unwrap().id);
     // Certificates can be issued before the broker wants them.
     let [one, two] = [world.certificate("dev-7", "").await.unwrap(), world.certificate("dev-7", "").await.unwrap()];
@@ -87,7 +87,7 @@ async fn a_broker_moves_from_tokens_to_certificates_of_its_own_authority() {
 
 #[tokio::test]
 async fn certificates_of_another_authority_have_the_client_id_where_the_rule_says() {
-    let world = World::at_latest_level().await;
+    let world = World::with_broker().await;
     let now = SystemClock.wall();
     let ca = ClientCa::generate("factory", now, &SystemRng).unwrap();
     let new = NewClient {

@@ -127,8 +127,6 @@ async fn an_account_sees_its_own_clients_only() {
 async fn a_trace_goes_on_with_its_number() {
     let world = World::with_broker().await;
     let trace = |rest: &str| get(&format!("/demo/brokers/hello/trace{rest}"));
-    assert_eq!(world.rest(trace("")).await.0, 409, "an older node would not answer");
-    world.metadata.propose(CommandBody::RaiseLevel { to: Level::LATEST }).await.unwrap().1.into_result().unwrap();
     let begun = world.done(trace("?client_id=dev-7&topic=a%2F%23")).await;
     let step = &begun["steps"][0];
     assert_eq!((&step["client_id"], &step["topic"], &begun["absent"]), (&json!("dev-7"), &json!("a/#"), &json!(["2"])));

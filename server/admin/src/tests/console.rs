@@ -55,7 +55,7 @@ async fn a_node_without_a_console_serves_none_of_its_paths() {
 
 #[tokio::test]
 async fn the_audit_log_is_read_backwards_in_parts() {
-    let world = World::at_latest_level().await;
+    let world = World::with_broker().await;
     for name in ["a", "b", "c"] {
         world.create_broker("demo", name).await.unwrap();
     }

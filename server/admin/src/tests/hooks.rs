@@ -18,7 +18,7 @@ fn update(topics: &[&str], failure: &str) -> admin::UpdateBrokerRequest {
 
 #[tokio::test]
 async fn each_rule_changes_alone_and_is_in_force_everywhere() {
-    let world = World::at_latest_level().await;
+    let world = World::with_broker().await;
     let rules = |broker: &admin::Broker| (broker.on_publish_topics.join(" "), broker.on_publish_failure.clone());
     let change = async |topics: &[&str], failure| {
         let changed = world.brokers().update(world.ask(update(topics, failure))).await;
@@ -45,11 +45,4 @@ async fn each_rule_changes_alone_and_is_in_force_everywhere() {
     assert_eq!((&changed["on_publish_topics"], &changed["on_publish_failure"]), (&json!([]), &json!("deliver")));
     let log = world.audit(&world.token, 0, 0).await.unwrap().records;
     assert_eq!(log.last().unwrap().details, "on_publish_topics, on_publish_failure=deliver");
-}
-
-#[tokio::test]
-async fn rules_wait_for_the_upgrade_of_every_node() {
-    let world = World::with_broker().await;
-    let refused = world.brokers().update(world.ask(update(&["a"], ""))).await.unwrap_err();
-    assert_eq!(refused.code(), Code::FailedPrecondition);
 }

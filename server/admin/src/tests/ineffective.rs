@@ -40,7 +40,7 @@ impl World {
 
 #[tokio::test]
 async fn rights_that_give_nothing() {
-    let world = World::at_latest_level().await;
+    let world = World::with_broker().await;
     for kind in ["TOKEN", "PASSWORD"] {
         refused(world.issue_with_rights(kind, ["", "a $SYS/#", ""]).await, "only the broker publishes");
         for filter in ["a/%u/#", "%c", "dev-%c/x", "a/{clientid}", "a/$clientid/#"] {
@@ -63,7 +63,7 @@ async fn rights_that_give_nothing() {
 
 #[tokio::test]
 async fn filters_that_select_nothing() {
-    let world = World::at_latest_level().await;
+    let world = World::with_broker().await;
     for (filter, why) in [
         ("a/%u", "no variables"),
         ("a/${clientid}", "no variables"),
@@ -86,7 +86,7 @@ async fn filters_that_select_nothing() {
 
 #[tokio::test]
 async fn a_revocation_list_among_authorities() {
-    let world = World::at_latest_level().await;
+    let world = World::with_broker().await;
     let own = admin::UpdateBrokerRequest { client_ca: "own".into(), ..<_>::default() };
     world.update_hello(own).await.unwrap();
     let state = world.metadata.view();

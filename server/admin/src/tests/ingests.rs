@@ -44,7 +44,7 @@ impl IngestPort for Failing {
 
 impl World {
     pub(super) async fn with_live_node() -> Self {
-        let world = Self::at_latest_level().await;
+        let world = Self::with_broker().await;
         let add = CommandBody::AddNode { name: "a".into(), key_hash: [1; 32], join_token: None, voter_eligible: true };
         let card = NodeCard { level: Level::LATEST, ..NodeCard::default() };
         for body in [add, CommandBody::RegisterIncarnation { node: NodeId(1), incarnation: IncarnationNumber(1), card }]

@@ -36,7 +36,7 @@ fn states(keys: &[admin::Jwk]) -> Vec<&str> {
 
 #[tokio::test]
 async fn a_rotation_interrupts_nobody_and_an_emergency_everybody() {
-    let world = World::at_latest_level().await;
+    let world = World::with_broker().await;
     // It remembers signatures, as a node does.
     let verifier = Verifier::new();
     let before = world.token().await;
@@ -63,7 +63,7 @@ async fn a_rotation_interrupts_nobody_and_an_emergency_everybody() {
 
 #[tokio::test]
 async fn credentials_without_an_end_need_a_decision() {
-    let world = World::at_latest_level().await;
+    let world = World::with_broker().await;
     let update = admin::UpdateBrokerRequest {
         namespace: "demo".into(),
         broker: "hello".into(),
@@ -91,7 +91,7 @@ async fn credentials_without_an_end_need_a_decision() {
 
 #[tokio::test]
 async fn stored_keys_are_encrypted_with_the_newest_key() {
-    let (world, sealer) = (World::at_latest_level().await, Sealer::new([7; 32], &[]));
+    let (world, sealer) = (World::with_broker().await, Sealer::new([7; 32], &[]));
     let older = Sealer::new([1; 32], &[]);
     let change = async || {
         let reply = world.keys().change_sealing_key(world.ask(<_>::default())).await;
@@ -121,7 +121,7 @@ async fn stored_keys_are_encrypted_with_the_newest_key() {
 
 #[tokio::test]
 async fn access_keys_of_hubs_are_encrypted_with_the_newest_key_and_stay_the_same() {
-    let world = World::at_latest_level().await;
+    let world = World::with_broker().await;
     let created = world.call(&world.token).run(hubs::create, hub_named("chat")).await.unwrap();
     world.with_sealer(Sealer::new([8; 32], &[[7; 32]])).run(change_sealing_key, <_>::default()).await.unwrap();
     assert_eq!(world.with_sealer(Sealer::new([8; 32], &[])).run(hubs::keys, hub_named("chat")).await, Ok(created));
@@ -129,7 +129,7 @@ async fn access_keys_of_hubs_are_encrypted_with_the_newest_key_and_stay_the_same
 
 #[tokio::test]
 async fn headers_are_encrypted_with_the_newest_key() {
-    let (world, url) = (World::at_latest_level().await, "https://example.com".to_owned());
+    let (world, url) = (World::with_broker().await, "https://example.com".to_owned());
     let (namespace, broker, headers) = ("demo".to_owned(), "hello".to_owned(), vec!["A: b".to_owned()]);
     let login = admin::SetLoginRequest { namespace, broker, url, headers, ..<_>::default() };
     world.call(&world.token).run(resources::logins::actions::set, login).await.unwrap();

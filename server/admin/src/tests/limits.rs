@@ -51,7 +51,7 @@ impl World {
 async fn each_limit_at_zero_at_its_maximum_and_above() {
     let numbers = BrokerLimits::default().entries().into_iter().filter(|limit| limit.words.is_empty());
     assert_eq!(numbers.count(), LIMITS.len(), "a limit is missing in the table");
-    let world = World::at_latest_level().await;
+    let world = World::with_broker().await;
     for (key, may_be_zero, most) in LIMITS {
         for (value, accepted) in [(0, may_be_zero), (most, true), (most + 1, false)] {
             match world.set_limits([(key.to_owned(), value.to_string())]).await {
@@ -69,7 +69,7 @@ async fn each_limit_at_zero_at_its_maximum_and_above() {
 /// Release 0.1.0 stored such values.
 #[tokio::test]
 async fn a_stored_limit_above_its_maximum_shows_what_is_in_force_and_hinders_no_update() {
-    let world = World::at_latest_level().await;
+    let world = World::with_broker().await;
     let id = world.metadata.view().find_broker("demo", "hello").unwrap().id;
     let limits = Some(BrokerLimits { retained_messages: u32::MAX, sessions: u32::MAX, ..<_>::default() });
     let store = CommandBody::UpdateBroker { id, patch: BrokerPatch { limits, ..<_>::default() } };
@@ -81,7 +81,7 @@ async fn a_stored_limit_above_its_maximum_shows_what_is_in_force_and_hinders_no_
 
 #[tokio::test]
 async fn only_the_operator_allows_a_large_fleet() {
-    let world = World::at_latest_level().await;
+    let world = World::with_broker().await;
     let tenant = World::token_of(&world.metadata, Scope::Account(AccountId(1))).await;
     for (key, usual) in [("sessions", 1_000_000), ("session_filter_bytes", 1 << 30)] {
         for (value, refusal) in [(usual, None), (usual + 1, Some(Code::PermissionDenied))] {

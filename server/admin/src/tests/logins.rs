@@ -18,7 +18,7 @@ impl World {
 
 #[tokio::test]
 async fn keys_are_fetched_before_the_answer_and_secrets_are_hidden_from_viewers() {
-    let world = World::at_latest_level().await;
+    let world = World::with_broker().await;
     let (at, _, _server) = server(ok(KEY)).await;
     let keys_url = format!("http://{at}/keys?secret");
     let set = admin::SetLoginRequest { keys_url: keys_url.clone(), issuer: "i".into(), ..<_>::default() };
@@ -42,7 +42,7 @@ async fn keys_are_fetched_before_the_answer_and_secrets_are_hidden_from_viewers(
 #[tokio::test]
 async fn rules_that_cannot_work_are_refused_with_the_reason() {
     rookery_net::pki::install_crypto();
-    let world = World::at_latest_level().await;
+    let world = World::with_broker().await;
     let (at, _, _server) = server(ok("<html>")).await;
     let (keys, issuer) = (KEY.to_owned(), "i".to_owned());
     let none = admin::SetLoginRequest::default();
@@ -80,7 +80,7 @@ async fn rules_that_cannot_work_are_refused_with_the_reason() {
 /// The caller's own server decides how long this call takes.
 #[tokio::test]
 async fn p2_a_call_changes_nothing_if_its_token_is_revoked_meanwhile() {
-    let world = World::at_latest_level().await;
+    let world = World::with_broker().await;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let keys_url = format!("http://{}/keys", listener.local_addr().unwrap());
     let set = admin::SetLoginRequest { keys_url, issuer: "i".into(), ..<_>::default() };

@@ -116,7 +116,7 @@ async fn a_payload_that_does_not_come_takes_no_memory() {
 
 #[tokio::test]
 async fn who_may_not_publish_is_told_why() {
-    let world = World::at_latest_level().await;
+    let world = World::with_broker().await;
     let viewer = world.with_role(Role::Viewer, Scope::All, None).await;
     let account = |n: u8| format!("{}{n}/pubsub/namespaces/demo/brokers/hello/publish/any", &LONG[..51]);
     let body = "x".repeat(2 << 20);

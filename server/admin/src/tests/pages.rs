@@ -12,7 +12,7 @@ use super::*;
 
 /// At least three rows in each list.
 async fn filled() -> World {
-    let world = World::at_latest_level().await;
+    let world = World::with_broker().await;
     let id = world.metadata.view().find_broker("demo", "hello").unwrap().id;
     for (n, name) in [(3, "c"), (4, "a"), (5, "b")] {
         World::token_of(&world.metadata, Scope::All).await;

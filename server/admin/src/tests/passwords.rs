@@ -1,7 +1,6 @@
 //! Passwords over gRPC.
 
 use rookery_base::clock::Clock;
-use rookery_metadata::Level;
 use rookery_proto::admin::Credential;
 
 use super::*;
@@ -35,9 +34,6 @@ impl World {
 #[tokio::test]
 async fn passwords_are_in_force_everywhere_and_a_retry_gets_the_same() {
     let world = World::with_broker().await;
-    let early = world.issue_passwords(&["c"], 0, "").await.unwrap_err();
-    assert_eq!(early.code(), Code::FailedPrecondition, "a node may run an earlier release");
-    world.metadata.propose(CommandBody::RaiseLevel { to: Level::LATEST }).await.unwrap().1.into_result().unwrap();
 
     let waited = world.others.waited.load(Ordering::Relaxed);
     let named = world.issue_passwords(&["z", "a"], 0, "").await.unwrap();
@@ -59,7 +55,6 @@ async fn passwords_are_in_force_everywhere_and_a_retry_gets_the_same() {
 #[tokio::test]
 async fn passwords_are_listed_part_by_part_and_deleted() {
     let world = World::with_broker().await;
-    world.metadata.propose(CommandBody::RaiseLevel { to: Level::LATEST }).await.unwrap().1.into_result().unwrap();
     let issued = world.issue_passwords(&["a", "b", "c", "d", "e"], 0, "").await.unwrap();
     let jtis = vec![issued[0].jti.clone()];
     let revoke = admin::RevokeRequest { namespace: "demo".into(), broker: "hello".into(), jtis, ..<_>::default() };
@@ -92,7 +87,7 @@ async fn passwords_are_listed_part_by_part_and_deleted() {
 
 #[tokio::test]
 async fn one_call_deletes_more_passwords_than_one_command_holds() {
-    let world = World::at_latest_level().await;
+    let world = World::with_broker().await;
     let credentials: Vec<String> = (0..100).map(|n| format!("device-{n}")).collect();
     let ids: Vec<&str> = credentials.iter().map(String::as_str).collect();
     for _ in 0..6 {

@@ -60,7 +60,7 @@ impl World {
 
 #[tokio::test]
 async fn from_creation_to_deletion_with_the_audit_log() {
-    let world = World::at_latest_level().await;
+    let world = World::with_broker().await;
     let create = admin::CreatePushSubscriptionRequest { request_id: "a".repeat(32), ..new("Orders") };
     let made = world.pushes().create(world.ask(create.clone())).await.unwrap().into_inner();
     assert_eq!(
@@ -102,7 +102,7 @@ async fn from_creation_to_deletion_with_the_audit_log() {
 
 #[tokio::test]
 async fn a_viewer_sees_how_they_go_but_not_the_whole_url() {
-    let world = World::at_latest_level().await;
+    let world = World::with_broker().await;
     for name in ["orders", "failing"] {
         world.pushes().create(world.ask(new(name))).await.unwrap();
     }
@@ -120,11 +120,7 @@ async fn a_viewer_sees_how_they_go_but_not_the_whole_url() {
 
 #[tokio::test]
 async fn what_cannot_work_is_refused_with_the_reason() {
-    let early = World::with_broker().await;
-    let refused = early.pushes().create(early.ask(new("p"))).await.unwrap_err();
-    assert!(refused.code() == Code::FailedPrecondition && refused.message().contains("upgrade all nodes"), "{refused}");
-
-    let world = World::at_latest_level().await;
+    let world = World::with_broker().await;
     type New = admin::CreatePushSubscriptionRequest;
     for (request, why) in [
         (new(""), "name: a name must not be empty"),
@@ -141,7 +137,7 @@ async fn what_cannot_work_is_refused_with_the_reason() {
 
 #[tokio::test]
 async fn a_creation_does_not_succeed_before_a_node_has_subscribed() {
-    let world = World::at_latest_level().await;
+    let world = World::with_broker().await;
     let (admin::PushSubscriptionRequest { namespace, broker, name, .. }, filter, url) =
         (which("stuck"), "a".into(), URL.into());
     let asked = admin::CreatePushSubscriptionRequest { namespace, broker, name, filter, url, ..<_>::default() };
@@ -153,7 +149,7 @@ async fn a_creation_does_not_succeed_before_a_node_has_subscribed() {
 
 #[tokio::test]
 async fn over_rest() {
-    let world = World::at_latest_level().await;
+    let world = World::with_broker().await;
     let path = |rest: &str| format!("/demo/brokers/hello/push{rest}");
     let new = json!({"name": "orders", "filter": "a/+", "url": URL, "dead_letter_topic": "dead", "attempts": 3});
     let made = world.done(ask(Method::POST, &path(""), new.clone())).await;

@@ -90,7 +90,6 @@ async fn namespaces_and_brokers() {
 #[tokio::test]
 async fn credentials_and_their_revocations() {
     let world = World::with_broker().await;
-    world.metadata.propose(CommandBody::RaiseLevel { to: Level::LATEST }).await.unwrap().1.into_result().unwrap();
     let path = |rest: &str| format!("/demo/brokers/hello/{rest}");
     let issued = world.done(get(&path("credentials?type=TOKEN&topicAcl="))).await;
     assert_eq!(issued.as_object().unwrap().len(), 1);
@@ -225,8 +224,6 @@ async fn of_two_changes_to_what_was_read_one_is_made() {
         headers: vec![("if-match", tag)],
         ..ask(Method::PATCH, path, json!({"description": text}))
     };
-    assert_eq!(world.rest(update(&tag, "early")).await.0, 409, "not every node knows how");
-    world.metadata.propose(CommandBody::RaiseLevel { to: Level::LATEST }).await.unwrap().1.into_result().unwrap();
     assert_eq!(world.done(update(&tag, "first")).await["description"], "first");
     let (status, second) = world.rest(update(&tag, "second")).await;
     assert_eq!((status, &second["errors"][0]["code"]), (412, &json!(1014)));
@@ -260,9 +257,6 @@ async fn api_tokens_with_roles() {
     let world = World::with_broker().await;
     let tokens = |method, path: &str, body| Ask { path: format!("/client/v4/tokens{path}"), ..ask(method, "", body) };
     let viewer = json!({"name": "board", "role": "Viewer", "namespace": "demo", "expiration": 60});
-    let (status, early) = world.rest(tokens(Method::POST, "", viewer.clone())).await;
-    assert_eq!((status, &early["errors"][0]["code"]), (409, &json!(1012)), "not every node knows roles");
-    world.metadata.propose(CommandBody::RaiseLevel { to: Level::LATEST }).await.unwrap().1.into_result().unwrap();
     let made = world.done(tokens(Method::POST, "", viewer)).await;
     assert_eq!((&made["role"], &made["namespace"], &made["name"]), (&json!("viewer"), &json!("demo"), &json!("board")));
     let listed = world.done(tokens(Method::GET, "", Value::Null)).await;
@@ -308,17 +302,7 @@ async fn the_document_describes_every_request() {
 async fn names_change_and_the_old_ones_work_until_they_are_given_up() {
     let world = World::with_broker().await;
     let rename = |name: &str| ask(Method::PATCH, "/demo/brokers/hello", json!({"name": name, "description": "d"}));
-    let (status, early) = world.rest(rename("hallo")).await;
-    assert_eq!((status, &early["errors"][0]["code"]), (409, &json!(1012)), "old nodes would free the old name");
     assert_eq!(world.done(rename("hello")).await["description"], "d", "the name that it has");
-    world
-        .metadata
-        .propose(CommandBody::RaiseLevel { to: Level::ACCESS_CONTROL })
-        .await
-        .unwrap()
-        .1
-        .into_result()
-        .unwrap();
     let renamed = world.done(rename("hallo")).await;
     assert_eq!((&renamed["name"], &renamed["former_names"]), (&json!("hallo"), &json!(["hello"])));
     assert_eq!(renamed["endpoint"], "mqtts://hallo.demo.example.com:8883");
@@ -342,7 +326,6 @@ async fn names_change_and_the_old_ones_work_until_they_are_given_up() {
 #[tokio::test]
 async fn passwords_over_rest() {
     let world = World::with_broker().await;
-    world.metadata.propose(CommandBody::RaiseLevel { to: Level::LATEST }).await.unwrap().1.into_result().unwrap();
     let path = |rest: &str| format!("/demo/brokers/hello/credentials{rest}");
     let issue = path("?type=password&clientid=a&clientid=b");
     assert_eq!(world.answer(ask(Method::HEAD, &issue, Value::Null)).await.status(), 405, "HEAD must change nothing");

@@ -1,7 +1,6 @@
 //! Revoking a credential by its ID, its token or its client.
 
 use rookery_base::clock::Clock;
-use rookery_metadata::Level;
 use rookery_proto::admin::Credential;
 
 use super::*;
@@ -10,12 +9,6 @@ use super::*;
 const GENERATED: &str = "01G4EXAMP0E000000000000000";
 
 impl World {
-    async fn upgraded() -> Self {
-        let world = Self::with_broker().await;
-        world.metadata.propose(CommandBody::RaiseLevel { to: Level::LATEST }).await.unwrap().1.into_result().unwrap();
-        world
-    }
-
     async fn issue_for(&self, client: &str) -> Credential {
         let (namespace, broker, client_ids) = ("demo".into(), "hello".into(), vec![client.to_owned()]);
         let issue = admin::IssueRequest { namespace, broker, client_ids, ..<_>::default() };
@@ -64,7 +57,7 @@ async fn an_id_in_any_letter_case_and_the_token_itself_are_revoked() {
 
 #[tokio::test]
 async fn a_client_id_revokes_what_was_issued_for_it_and_nothing_later() {
-    let world = World::upgraded().await;
+    let world = World::with_broker().await;
     let long = "l".repeat(900);
     for client in ["dev-7", "a@b", &long, GENERATED] {
         let (one, two, other) =
@@ -91,14 +84,4 @@ async fn a_client_id_revokes_what_was_issued_for_it_and_nothing_later() {
     assert_eq!(world.unrevoke(GENERATED).await, [""; 0]);
     assert_eq!(world.revocations().await, []);
     assert_eq!(world.revoke("a\u{1b}b").await.unwrap_err().code(), Code::InvalidArgument);
-}
-
-/// Nodes of the first release cannot revoke all credentials of a client.
-#[tokio::test]
-async fn during_an_upgrade_only_credentials_are_revoked() {
-    let world = World::with_broker().await;
-    assert_eq!(world.revoke("dev-7").await.unwrap_err().code(), Code::InvalidArgument);
-    let reply = world.revoke(&GENERATED.to_lowercase()).await.unwrap();
-    assert_eq!((reply.client_ids.len(), reply.older_ids.len()), (0, 1));
-    assert_eq!(world.revocations().await[0].jti, GENERATED);
 }

@@ -176,12 +176,6 @@ fn one_of_each() -> Vec<Case> {
 }
 
 impl World {
-    pub(super) async fn at_latest_level() -> Self {
-        let world = Self::with_broker().await;
-        world.metadata.propose(CommandBody::RaiseLevel { to: Level::LATEST }).await.unwrap().1.into_result().unwrap();
-        world
-    }
-
     pub(super) async fn with_role(&self, role: Role, scope: Scope, namespace: Option<NamespaceId>) -> String {
         let new = new_api_token(&SystemRng);
         let (id, hash, name, grant) = (new.id, new.hash, role.name().to_owned(), TokenGrant { role, namespace });
@@ -199,7 +193,7 @@ fn the_list_has_every_action() {
 
 #[tokio::test]
 async fn each_role_may_do_what_the_manual_says() {
-    let world = World::at_latest_level().await;
+    let world = World::with_broker().await;
     for role in Role::ALL {
         let token = world.with_role(role, Scope::All, None).await;
         for case in one_of_each() {
@@ -215,7 +209,7 @@ async fn each_role_may_do_what_the_manual_says() {
 async fn each_action_has_its_name_in_the_audit_log() {
     for case in one_of_each() {
         // One node records only a limited number of refusals a minute.
-        let world = World::at_latest_level().await;
+        let world = World::with_broker().await;
         let viewer = world.with_role(Viewer, Scope::All, None).await;
         let before = world.metadata.view().newest_audit();
         let _ = (case.run)(world.call(&viewer)).await;
@@ -231,7 +225,7 @@ async fn each_action_has_its_name_in_the_audit_log() {
 
 #[tokio::test]
 async fn a_viewer_sees_a_hook_without_what_may_be_secret() {
-    let world = World::at_latest_level().await;
+    let world = World::with_broker().await;
     let (namespace, broker) = ("demo".to_owned(), "hello".to_owned());
     let on_publish_url = Some("https://hook.example/s3cret".to_owned());
     let update = admin::UpdateBrokerRequest { namespace, broker, on_publish_url, ..<_>::default() };
@@ -246,7 +240,7 @@ async fn a_viewer_sees_a_hook_without_what_may_be_secret() {
 
 #[tokio::test]
 async fn a_token_of_a_namespace_covers_nothing_else() {
-    let world = World::at_latest_level().await;
+    let world = World::with_broker().await;
     world.create_namespace("other", "").await.unwrap();
     let make = |name: &str, role: &str, namespace: &str| admin::CreateTokenRequest {
         name: name.into(),
@@ -287,7 +281,7 @@ async fn a_token_of_a_namespace_covers_nothing_else() {
 
 #[tokio::test]
 async fn a_viewer_of_the_cluster_does_not_count_as_its_administrator() {
-    let world = World::at_latest_level().await;
+    let world = World::with_broker().await;
     world.with_role(Role::User, Scope::All, None).await;
     let revoke = admin::RevokeTokenRequest { token: "test".into(), request_id: String::new() };
     assert_eq!(world.tokens().revoke(world.ask(revoke)).await.unwrap_err().code(), Code::FailedPrecondition);

@@ -39,7 +39,7 @@ async fn a_valid_token_is_accepted_where_others_guess() {
 
 #[tokio::test]
 async fn the_last_use_of_a_token_is_remembered() {
-    let world = World::at_latest_level().await;
+    let world = World::with_broker().await;
     let id = named_api_token(&world.metadata.view(), &world.token).unwrap().id;
     let service = world.service.clone();
     let mut writing = JoinSet::new();

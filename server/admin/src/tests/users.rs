@@ -18,8 +18,7 @@ fn path(rest: &str) -> String {
 
 #[tokio::test]
 async fn users_keep_their_topics_and_never_show_a_hash() {
-    let (world, topics) =
-        (World::at_latest_level().await, json!({"publish": ["a/#"], "subscribe": [], "deny": ["a/b"]}));
+    let (world, topics) = (World::with_broker().await, json!({"publish": ["a/#"], "subscribe": [], "deny": ["a/b"]}));
     world.done(ask(Method::POST, &path("/users"), json!({"name": "a b/ü", "password": "p", "topics": topics}))).await;
     let users = json!([{"name": "a b/ü", "hash": "$md5-suffix$$AAAAAAAAAAAAAAAAAAAAAA=="}, {"name": "z"}]);
     world.done(ask(Method::PATCH, &path("/users"), json!({"users": users, "keep_topics": true}))).await;
@@ -68,7 +67,7 @@ fn list(by: &CertifiedIssuer<'_, KeyPair>, day: u8) -> Vec<u8> {
 
 #[tokio::test]
 async fn a_list_at_a_url_is_replaced_only_by_a_later_one_of_the_authority() {
-    let (world, own) = (World::at_latest_level().await, authority());
+    let (world, own) = (World::with_broker().await, authority());
     let (publish, published) = tokio::sync::watch::channel(list(&own, 1));
     let (listener, mut server) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), JoinSet::new());
     let url = format!("http://{}", listener.local_addr().unwrap());

@@ -25,7 +25,7 @@ pub(super) fn refusals() -> (ClientsFound, Vec<NodeId>) {
 
 #[tokio::test]
 async fn however_the_url_of_a_hook_is_written() {
-    let world = World::at_latest_level().await;
+    let world = World::with_broker().await;
     let viewer = world.with_role(Role::Viewer, Scope::All, None).await;
     for url in [r"https://hook.example\s3cret", r"https://hook.example\a@s3cret", "https://hook.example/a@s3cret"] {
         let (namespace, broker, on_publish_url) = ("demo".into(), "hello".into(), Some(url.into()));
@@ -59,7 +59,7 @@ async fn in_an_ingest_and_its_errors() {
 
 #[tokio::test]
 async fn in_a_login_and_in_the_answer_of_an_event_handler() {
-    let world = World::at_latest_level().await;
+    let world = World::with_broker().await;
     let viewer = world.with_role(Role::Viewer, Scope::All, None).await;
     let (namespace, broker) = ("demo".to_owned(), "hello".to_owned());
     let describe = admin::DescribeLoginRequest { namespace: namespace.clone(), broker: broker.clone() };

@@ -9,7 +9,7 @@ use rookery_broker::core::{HookMessage, Verdict};
 use rookery_broker::{Mail, Mailbox};
 use rookery_edge::auth::{Headers, SigningKey};
 use rookery_edge::outbound::{OutboundError, Request};
-use rookery_metadata::{Level, State};
+use rookery_metadata::State;
 
 use super::batch::{self, Decision};
 use super::queue::{BATCH_BYTES, Batch};
@@ -51,10 +51,9 @@ pub enum End {
     Replaced(Batch<Asked>),
 }
 
-/// The URL of the broker's hook. `None`: it has none, or a node of the cluster does not ask hooks yet.
+/// The URL of the broker's hook, if it has one.
 pub fn url_of(state: &State, broker: BrokerId) -> Option<&str> {
-    let url = state.broker(broker)?.settings.on_publish.as_deref();
-    url.filter(|_| state.level() >= Level::HOOKS_AND_LOGINS)
+    state.broker(broker)?.settings.on_publish.as_deref()
 }
 
 /// What a worker is told: the token of each message, and what the hook decided.

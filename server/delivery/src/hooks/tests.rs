@@ -83,7 +83,7 @@ impl World {
         let hooks = Hooks::start(parts.clone(), &Handle::current());
         let mut world = Self { state, index: 0, web, parts, hooks, worker: Arc::default() };
         let name = |text: &str| Name::parse(text).unwrap();
-        world.apply(CommandBody::RaiseLevel { to: Level::HOOKS_AND_LOGINS });
+        world.apply(CommandBody::RaiseLevel { to: Level::LATEST });
         let account = AccountId(1);
         world.apply(CommandBody::CreateAccount { id: account, name: "one".into(), max_namespaces: 2 });
         for (number, text) in [(1, "ns"), (2, "other")] {

@@ -20,7 +20,6 @@ mod tests;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use rookery_base::clock::SharedClock;
 use rookery_base::ids::NodeId;
@@ -30,15 +29,11 @@ use rookery_broker::core::Settings;
 use rookery_edge::auth::Sealer;
 use rookery_edge::local::Local;
 use rookery_edge::outbound::Notifier;
-use rookery_metadata::{Broker, Level, State};
+use rookery_metadata::{Broker, State};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 pub use self::stats::PushStats;
-
-/// How long a node that has started waits before it runs the subscriptions that existed, until shards have the queues.
-/// Another node may have a saved queue, which is dropped if the subscription connects first.
-const START_WAIT: Duration = Duration::from_secs(10);
 
 /// What push subscriptions need from the rest of the node.
 pub struct Parts {
@@ -69,15 +64,12 @@ pub struct Parts {
 pub async fn run(parts: Parts, threads: LazyHandle) {
     let (mut views, parts) = (parts.state.clone(), Arc::new(parts));
     let (mut known, mut tasks) = (BTreeSet::new(), JoinSet::new());
-    let may_be_saved = |state: &State| state.level() < Level::QUEUES_IN_USE && state.nodes().count() > 1;
-    let mut wait = if may_be_saved(&views.borrow()) { START_WAIT } else { Duration::ZERO };
     loop {
         let state = views.borrow_and_update().clone();
         for push in state.pushes().filter(|push| known.insert((push.broker, push.id))) {
-            tasks.spawn_on(subscription::run(parts.clone(), push.clone(), wait), &threads);
+            tasks.spawn_on(subscription::run(parts.clone(), push.clone()), &threads);
         }
         known.retain(|(broker, id)| state.push(*broker, *id).is_some());
-        wait = Duration::ZERO;
         tokio::select! {
             changed = views.changed() => if changed.is_err() {
                 return;

@@ -18,13 +18,13 @@ use super::stats::Listed;
 /// Longest delay between two tries to connect.
 const RECONNECT_DELAY: Duration = Duration::from_secs(4);
 
-/// Runs until the subscription is deleted. It does not connect before `wait` has passed.
-pub(super) async fn run(parts: Arc<Parts>, push: Arc<Push>, wait: Duration) {
+/// Runs until the subscription is deleted.
+pub(super) async fn run(parts: Arc<Parts>, push: Arc<Push>) {
     let mut views = parts.state.clone();
     let deleted = async { views.wait_for(|state| state.push(push.broker, push.id).is_none()).await.is_ok() };
     let deleted = tokio::select! {
         deleted = deleted => deleted,
-        never = serve(&parts, &push, wait) => match never {},
+        never = serve(&parts, &push) => match never {},
     };
     if deleted {
         parts.local.end_unused_session(|| admitted(&parts, &push)).await;
@@ -33,10 +33,9 @@ pub(super) async fn run(parts: Arc<Parts>, push: Arc<Push>, wait: Duration) {
 
 /// A node that is no longer the chosen one goes on until the chosen one takes the session over. So there is no gap
 /// while that node starts.
-async fn serve(parts: &Arc<Parts>, push: &Push, wait: Duration) -> Infallible {
+async fn serve(parts: &Arc<Parts>, push: &Push) -> Infallible {
     let is_chosen = |state: &State| runner(state, push.broker, push.id.0) == Some(parts.node);
     let mut views = parts.state.clone();
-    tokio::time::sleep(wait).await;
     loop {
         if views.wait_for(|state| is_chosen(state)).await.is_err() {
             return std::future::pending().await;

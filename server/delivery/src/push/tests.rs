@@ -69,7 +69,7 @@ impl World {
         let target = PushTarget { url: url.into(), dead_letter_topic: Some("dead".into()), attempts: 2, headers: None };
         let (filter, settings) = ("a/b/c/#".into(), BrokerSettings::default());
         for body in [
-            CommandBody::RaiseLevel { to: Level::PUSH_SUBSCRIPTIONS },
+            CommandBody::RaiseLevel { to: Level::LATEST },
             CommandBody::CreateAccount { id: ACCOUNT, name: "one".into(), max_namespaces: 1 },
             CommandBody::CreateNamespace { id, account: ACCOUNT, name: name(), description: "".into(), max_brokers: 1 },
             CommandBody::CreateBroker { id: BROKER, namespace: id, name: name(), settings, keys },

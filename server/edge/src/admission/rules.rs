@@ -8,7 +8,7 @@ use rookery_base::limits::USUAL_PACKET_BYTES;
 use rookery_base::rng::SystemRng;
 use rookery_base::topics::{Acl, Variables};
 use rookery_broker::core::{Admitted, AuthRequest, Certificate, Principal, Settings, UserNameRule};
-use rookery_metadata::{AuthType, Level, State, is_push_client_id};
+use rookery_metadata::{AuthType, State, is_push_client_id};
 use rookery_shard::worker_api::Ownership;
 
 use super::settings_of;
@@ -112,7 +112,7 @@ fn admit(state: &State, verified: Verified, certificate: Option<Certificate>) ->
     }
     let is_chosen = match &ids {
         ClientIds::ChosenBy(name) => *name != client_id,
-        ClientIds::Unproven => state.level() >= Level::IDENTITIES,
+        ClientIds::Unproven => true,
         ClientIds::One | ClientIds::WithPrefix(_) => false,
     };
     let subject = if let ClientIds::ChosenBy(name) = ids { Some(name) } else { None };

@@ -8,16 +8,16 @@ use std::sync::Arc;
 use rookery_base::limits::USUAL_PACKET_BYTES;
 use rookery_broker::core::{HookTopics, QoS, Settings, UserNameRule, WillPolicy};
 use rookery_broker::mqtt::session::hub;
-use rookery_metadata::{Broker, BrokerLimits, HookRules, Level, State};
+use rookery_metadata::{Broker, BrokerLimits, HookRules, State};
 use rookery_storage::retained::Bounds;
 
 /// The broker's limits and queues, and which messages go to its hook.
 pub fn settings_of(state: &State, broker: &Broker) -> Settings {
     let queues = state.queues_of(broker.id).cloned();
-    let pushes = state.pushes_of(broker.id).filter(|_| state.level() >= Level::NAMED_PUBLISHERS);
+    let pushes = state.pushes_of(broker.id);
     let (is_hub, limit) = (state.hub(broker.id).is_some(), broker.settings.limits.packet_bytes as usize);
     // Azure's limit of 1 MiB is for the payload alone.
-    let adds_headers = is_hub && limit >= USUAL_PACKET_BYTES && state.level() >= Level::LARGE_PACKETS;
+    let adds_headers = is_hub && limit >= USUAL_PACKET_BYTES;
     Settings {
         is_hub,
         max_packet: if adds_headers { limit.max(hub::PACKET_BYTES) } else { limit },
@@ -28,10 +28,9 @@ pub fn settings_of(state: &State, broker: &Broker) -> Settings {
     }
 }
 
-/// Which messages go to the broker's hook. `None`: it has none, or a node of the cluster does not ask hooks yet.
+/// Which messages go to the broker's hook. `None`: it has none.
 fn hook_topics(state: &State, broker: &Broker) -> Option<Arc<HookTopics>> {
-    let asks = broker.settings.on_publish.is_some() && state.level() >= Level::HOOKS_AND_LOGINS;
-    asks.then(|| {
+    broker.settings.on_publish.is_some().then(|| {
         let HookRules { topics: filters, deliver_on_failure } = state.hook_rules(broker.id);
         Arc::new(HookTopics { filters, deliver_on_failure, of_hub: state.hub(broker.id).is_some() })
     })

@@ -11,7 +11,7 @@ mod token;
 use std::net::IpAddr;
 
 pub use answer::{ServerAnswer, question, read_answer};
-pub use keys::{algorithm_name, keys_for_level, login_keys};
+pub use keys::{algorithm_name, login_keys};
 pub use memory::LoginMemory;
 use rookery_base::clock::UnixMillis;
 use rookery_base::ids::{BrokerId, LogIndex};

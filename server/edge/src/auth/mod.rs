@@ -45,8 +45,7 @@ pub use jwt::{MAX_TOKEN_BYTES, Rights, TopicAcl, Verifier};
 pub use keys::{Jwk, JwkSet, SigningKey, generate_key, jwk_set, outdated, reseal, signing_key, thumbprint};
 pub use links::LinkSecrets;
 pub use logins::{
-    LoginMemory, LoginRequest, ServerAnswer, algorithm_name, check_token, keys_for_level, login_keys, question,
-    read_answer,
+    LoginMemory, LoginRequest, ServerAnswer, algorithm_name, check_token, login_keys, question, read_answer,
 };
 pub use passwords::{
     DELETED_AT_ONCE, Seed, deletion, is_stored_revoked, issued_passwords, new_passwords, owner_of_password,

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use rookery_base::clock::UnixMillis;
 use rookery_base::ids::{BrokerId, is_generated_client_id};
 use rookery_base::rng::Rng;
-use rookery_metadata::{Level, MAX_CLIENT_ID_BYTES, MAX_JTI_BYTES, State};
+use rookery_metadata::{MAX_CLIENT_ID_BYTES, MAX_JTI_BYTES, State};
 use ulid::Ulid;
 
 use super::admits::Denied;
@@ -31,16 +31,12 @@ const MAX_SERIAL_DIGITS: usize = 40;
 const PLAIN_BYTES: usize = MAX_JTI_BYTES - CLIENT.len() - 1 - TIME_DIGITS;
 /// The revocation of a client reaches so many milliseconds ahead, for credentials from clocks that are a little ahead.
 const CLOCKS_DIFFER_MS: u64 = 3_600_000;
-/// The level from which on every node respects revocations of clients.
-const CLIENTS_SINCE: Level = Level::CLIENT_REVOCATION;
 
 /// What to revoke.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Revoked {
     /// The credential with this ID.
     Credential(String),
-    /// The credential with this ID, which has no checksum because an earlier release issued it.
-    Older(String),
     /// Every credential that was issued for this client ID until now. If the client ID looks like a credential's ID,
     /// the credential of an earlier release with this ID is revoked too.
     Client(String),
@@ -55,12 +51,6 @@ pub enum Unrevocable {
     /// No client can have this ID.
     #[error("{0:?} is neither the ID of a credential nor a token nor a client ID")]
     Nothing(String),
-    /// A node runs an earlier release.
-    #[error(
-        "{0:?} is no credential's ID. Revoking by client ID needs the same release on every node: finish the upgrade, or \
-         give the credential's ID or the token"
-    )]
-    TooEarly(String),
 }
 
 /// Finds out what `text` means for `broker`: a credential's ID in any letter case, a token, or a client ID.
@@ -86,25 +76,20 @@ pub fn revocable(state: &State, broker: BrokerId, text: &str) -> Result<Revoked,
         // It must not be taken for a client ID: those are stored and shown.
         return Err(Unrevocable::Token(Denied::OtherBroker));
     }
-    let id = as_id(text);
-    if let Some(id) = id.as_ref().filter(|id| is_issued(broker, id)) {
-        return Ok(Revoked::Credential(id.clone()));
+    if let Some(id) = as_id(text).filter(|id| is_issued(broker, id)) {
+        return Ok(Revoked::Credential(id));
     }
     if text.is_empty() || text.len() > usize::from(MAX_CLIENT_ID_BYTES) || text.chars().any(char::is_control) {
         return Err(Unrevocable::Nothing(text.chars().take(MAX_JTI_BYTES).collect()));
     }
-    match id {
-        _ if state.level() >= CLIENTS_SINCE => Ok(Revoked::Client(text.to_owned())),
-        Some(id) => Ok(Revoked::Older(id)),
-        None => Err(Unrevocable::TooEarly(text.to_owned())),
-    }
+    Ok(Revoked::Client(text.to_owned()))
 }
 
 impl Revoked {
     /// The entries to store.
     pub fn entries(&self, state: &State, broker: BrokerId, now: UnixMillis) -> Vec<String> {
         match self {
-            Self::Credential(id) | Self::Older(id) => vec![id.clone()],
+            Self::Credential(id) => vec![id.clone()],
             Self::Client(client) => {
                 let clients = spellings(client).into_iter().map(|client| client_entry(state, broker, &client, now));
                 as_id(client).into_iter().chain(clients).collect()
@@ -116,7 +101,6 @@ impl Revoked {
     pub fn as_older(&self) -> bool {
         match self {
             Self::Credential(_) => false,
-            Self::Older(_) => true,
             Self::Client(client) => as_id(client).is_some(),
         }
     }

@@ -14,7 +14,7 @@ use rookery_metadata::{CommandBody, LoginFrom, LoginKey, Metadata, Outcome, Rule
 use tokio::sync::Mutex as AsyncMutex;
 
 use super::refresh::refresh_regularly;
-use crate::auth::{keys_for_level, login_keys};
+use crate::auth::login_keys;
 use crate::outbound::{Method, Outbound, Request};
 
 /// A token with an unknown key makes a node fetch the set of its broker. These are the pauses while such tokens keep coming.
@@ -105,7 +105,7 @@ impl KeySets {
         let LoginFrom::Tokens(rules) = &login.rules.from else { return };
         let Some(url) = &rules.url else { return };
         let keys = match fetch_keys(&self.outbound, url).await {
-            Ok(keys) => keys_for_level(keys, self.metadata.view().level()),
+            Ok(keys) => keys,
             Err(why) => {
                 return tracing::warn!(%broker, %why, "cannot fetch the key set for a broker's logins; the last one stays");
             }

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use hyper::upgrade::OnUpgrade;
 use rookery_base::ids::SessionId;
-use rookery_base::level::Level;
 use rookery_broker::mqtt::codec::ReasonCode;
 use rookery_edge::local::Refused;
 use rookery_shard::Note;
@@ -14,7 +13,7 @@ use rookery_webpubsub::profile::Profile;
 use rookery_webpubsub::token::{BadToken, Claims, is_recovery_token};
 
 use super::task::{Connection, Recovered};
-use crate::members::{Command, SessionState, Successor};
+use crate::members::{Command, Successor};
 use crate::notes::OwnNote;
 use crate::orders::Order;
 use crate::records::Who;
@@ -105,9 +104,6 @@ impl Connection {
         {
             return Ok(Box::new(|socket| _ = permit.send(Command::Attach(Box::new(socket)))));
         }
-        if hubs.state().level() < Level::NOTES {
-            return self.resume_from_task().await;
-        }
         let (session, note) = hubs.find_note(broker, id).await?.ok_or_else(ended)?;
         self.resume_from_note(session, &note).await
     }
@@ -134,34 +130,10 @@ impl Connection {
         let own = OwnNote::of(&member, true).ok_or_else(busy)?;
         let (note, stored) = own.open(fields::recovery(), true, None).await?;
         member.set_profile(Profile { groups: groups_in(&stored), ..fields::profile_in(&note) });
-        let (state, subscriptions) = ((<_>::default(), fields::done_in(&note)), seen_by_worker(stored, &note.unseen));
+        let done = fields::done_in(&note);
+        let subscriptions = seen_by_worker(stored, &note.unseen);
         Ok(Box::new(move |socket| {
-            _ = self.start(opened, member, Some(own), Some(Recovered { socket, state, subscriptions }))
+            _ = self.start(opened, member, Some(own), Some(Recovered { socket, done, subscriptions }))
         }))
-    }
-
-    /// While the cluster has a node of 0.1.0, only the old task knows the connection.
-    async fn resume_from_task(mut self) -> Result<Attach, Unrecovered> {
-        let report = self.hubs.elsewhere(self.pass.hub.broker, &self.order_to_yield()).await;
-        let SessionState { mut profile, key, unacknowledged, done } = match (report.session, report.failure) {
-            (Some(state), _) => state,
-            (None, Some(why)) => return Err(Unrecovered(code::TRY_AGAIN, why)),
-            (None, None) => return Err(if report.found { busy() } else { ended() }),
-        };
-        profile.set_roles(profile.role_names.clone());
-        self.pass.key = key;
-        let why = match self.open(false).await {
-            Ok(opened) if opened.is_present && opened.claim.is_none() => {
-                let (member, state, subscriptions) = (self.add(&opened, profile), (unacknowledged, done), Vec::new());
-                return Ok(Box::new(move |socket| {
-                    _ = self.start(opened, member, None, Some(Recovered { socket, state, subscriptions }))
-                }));
-            }
-            Ok(_) => "the broker has not kept the connection's groups".to_owned(),
-            Err(why) => why.to_string(),
-        };
-        // The other node has left the last event to this one.
-        self.hubs.farewell(self.pass.hub.broker, self.source, profile, &why);
-        Err(Unrecovered(code::POLICY, why))
     }
 }

@@ -9,10 +9,10 @@ use rookery_broker::mqtt::codec::{Connect, ReasonCode, Version};
 use rookery_broker::mqtt::session::POSITION;
 use rookery_edge::local::{Client, Refused};
 use rookery_shard::worker_api::Subscription;
-use rookery_webpubsub::events::{Event, Source};
+use rookery_webpubsub::events::Source;
 use rookery_webpubsub::frames::Encoding;
 use rookery_webpubsub::profile::Profile;
-use rookery_webpubsub::reliable::{Done, MAX_UNACKNOWLEDGED, RECOVERY, Unacknowledged};
+use rookery_webpubsub::reliable::{Done, MAX_UNACKNOWLEDGED, RECOVERY};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
@@ -44,14 +44,12 @@ pub(super) struct Opened {
     pub client: Client,
     settings: Arc<Settings>,
     pub claim: Option<Claim>,
-    /// Whether the worker has found a session.
-    pub is_present: bool,
 }
 
 /// What a connection has when it is recovered.
 pub(super) struct Recovered {
     pub socket: WebSocket,
-    pub state: (Unacknowledged, Done),
+    pub done: Done,
     /// Those that its worker has.
     pub subscriptions: Vec<Subscription>,
 }
@@ -90,7 +88,7 @@ impl Connection {
         }
         let (client, connack) = hubs.parts.local.connect(by.clone(), self.from, connect).await?;
         let claim = hubs.claim_in(&connack, by.broker, id);
-        Ok(Opened { client, settings: by.settings, claim, is_present: connack.session_present })
+        Ok(Opened { client, settings: by.settings, claim })
     }
 
     pub fn add(&self, opened: &Opened, profile: Profile) -> Membership {
@@ -116,22 +114,22 @@ impl Connection {
             (member.shared.clone(), (member.id.clone(), self.dialect.clone(), encoding, opened.settings));
         let mut link = Link::new(member, opened.client, self.source.clone(), note);
         link.events.awaits_connected = recovered.is_none();
-        let recovered = recovered.map(|Recovered { socket, state, subscriptions }| {
+        let recovered = recovered.map(|Recovered { socket, done, subscriptions }| {
             link.socket.attach(socket);
-            (state, subscriptions)
+            (done, subscriptions)
         });
-        let (state, subscriptions) = recovered.unzip();
-        let mut session = link.step(|step| JsonSession::start(step, terms, state));
+        let (done, subscriptions) = recovered.unzip();
+        let mut session = link.step(|step| JsonSession::start(step, terms, done));
         if opened.claim.is_some() {
             link.step(|step| session.use_queue(step, &subscriptions.unwrap_or_default()));
         }
-        self.hubs.spawn(run(Box::new((link, session)), self.pass.key));
+        self.hubs.spawn(run(Box::new((link, session))));
         shared
     }
 }
 
-/// The task of a connection that the access `key` has admitted.
-async fn run(mut parts: Box<(Link, JsonSession)>, key: Option<u64>) {
+/// The task of a connection.
+async fn run(mut parts: Box<(Link, JsonSession)>) {
     let ((link, session), mut closer, mut successor) = (&mut *parts, None, None);
     let exit = loop {
         let input = match link.next(session.wants()).await {
@@ -157,17 +155,11 @@ async fn run(mut parts: Box<(Link, JsonSession)>, key: Option<u64>) {
         successor.take_if(|_| !session.is_moving());
     };
     let (link, _) = { *parts };
-    Box::pin(finish(link, exit, key, closer, successor)).await;
+    Box::pin(finish(link, exit, closer, successor)).await;
 }
 
 /// Ends a connection on this node. The `closer` and the `successor` wait for that.
-async fn finish(
-    mut link: Link,
-    exit: Exit,
-    key: Option<u64>,
-    closer: Option<Reply>,
-    successor: Option<oneshot::Sender<SessionState>>,
-) {
+async fn finish(mut link: Link, exit: Exit, closer: Option<Reply>, successor: Option<oneshot::Sender<SessionState>>) {
     let (socket, is_stored) = (std::mem::take(&mut link.socket), link.member.claim.is_some());
     match exit {
         Exit::Closed(end) => {
@@ -193,20 +185,11 @@ async fn finish(
             let rest = async { hand_over(link.disconnect().await, &done, stored).await };
             tokio::join!(rest, after(is_stored, socket.close(end.code, &end.reason)));
         }
-        Exit::Moved(_, done) if is_stored => {
+        Exit::Moved(done) => {
             let (stored, is_stored) = oneshot::channel();
             let reply = async { successor.map(|successor| successor.send(SessionState::default()).is_ok()) };
             drop(socket);
             tokio::join!(hand_over(link.disconnect().await, &done, stored), after(is_stored, reply));
-        }
-        Exit::Moved(unacknowledged, done) => {
-            let (mut member, mut events) = link.disconnect().await;
-            let state = SessionState { profile: member.profile.lock().clone(), key, unacknowledged, done };
-            if successor.is_none_or(|successor| successor.send(state).is_err()) {
-                events.push(Event::disconnected("the connection could not move to another node", None));
-            }
-            member.leave();
-            events.finish(None).await;
         }
     }
 }

@@ -41,8 +41,6 @@ const START: Duration = Duration::from_secs(15);
 const FULL: Duration = Duration::from_secs(5);
 /// How long a connection that is to move waits for the outcome of its requests.
 const SETTLE: Duration = Duration::from_secs(1);
-/// Most bytes of unacknowledged messages that move to another node below level 13. They travel in one message.
-const MOVED_BYTES: usize = 4 << 20;
 /// Most publishes that wait for the worker's answer, unless the broker allows fewer.
 const PUBLISHES: usize = 1024;
 /// Most bytes of requests that are held to find a `sequenceAck` behind them; the last one may exceed it.
@@ -75,8 +73,8 @@ pub enum Exit {
     Closed(End),
     /// This node cannot go on, but the stored session waits for its client.
     Interrupted(End, Done),
-    /// Another node continues it with this state. Messages that the session has not taken come again there.
-    Moved(Unacknowledged, Done),
+    /// Another node continues it. Unacknowledged messages come again there.
+    Moved(Done),
 }
 
 #[derive(Default)]
@@ -118,12 +116,11 @@ impl JsonSession {
     pub fn start(
         step: &mut Step<'_>,
         (id, dialect, encoding, settings): (ClientId, Dialect, Encoding, Arc<Settings>),
-        moved: Option<(Unacknowledged, Done)>,
+        moved: Option<Done>,
     ) -> Self {
         let (groups, has_begun) = (Groups::new(dialect.qos()), moved.is_some());
-        let (unacknowledged, done) = moved.unwrap_or_default();
-        let mut session =
-            Self { id, dialect, encoding, settings, groups, has_begun, unacknowledged, done, ..Self::default() };
+        let done = moved.unwrap_or_default();
+        let mut session = Self { id, dialect, encoding, settings, groups, has_begun, done, ..Self::default() };
         if has_begun {
             session.count_memory(step);
             session.on_attached(step);
@@ -173,7 +170,7 @@ impl JsonSession {
         }
         (self.is_moving && self.doing.is_empty()).then(|| {
             self.leave_worker(step);
-            Exit::Moved(take(&mut self.unacknowledged), take(&mut self.done))
+            Exit::Moved(take(&mut self.done))
         })
     }
 
@@ -203,9 +200,6 @@ impl JsonSession {
             Input::Close(reason) => return Err(end(code::NORMAL, "closed", reason)),
             Input::Overflow => return Err(end(code::POLICY, "full", OVERFLOWED)),
             Input::Undelivered(why) => return Err(end(code::TRY_AGAIN, "broker", why)),
-            Input::Yield if self.queue.is_none() && self.unacknowledged.bytes() > MOVED_BYTES => {
-                return Err(end(code::POLICY, "full", "too many messages are unacknowledged to move to another node"));
-            }
             Input::Yield if self.is_reliable() => (self.is_moving, self.deadline) = (true, Some(step.now + SETTLE)),
             Input::Yield => {}
             Input::Memory(fits) => self.lacks_memory = !fits,

@@ -1,31 +1,23 @@
 //! This node's answers to calls for a backup, one part at a time. The caller says where the next part begins. So this
 //! node keeps nothing between two calls, and any other node can continue the backup.
 
-use std::sync::Arc;
-use std::time::Duration;
-
 use bytes::Bytes;
 use rookery_admin::api::{BackupAsked, BackupPart};
 use rookery_base::blocking::blocking_io;
 use rookery_base::consensus::SharedConsensus;
-use rookery_base::ids::{BrokerId, CellId, GroupId, NodeId};
+use rookery_base::ids::{BrokerId, CellId, GroupId};
 use rookery_base::rng::{Rng, SharedRng};
-use rookery_broker::core::CopyCursor;
-use rookery_broker::{Mail, Mailbox};
 use rookery_cluster::backup::{Item, PART_BYTES, Retained};
-use rookery_cluster::control::{Handover, SessionCopies};
 use rookery_cluster::feeds::{Feeds, MessagesCursor};
-use rookery_cluster::leases::driver::Lease;
 use rookery_edge::auth::{
     CA_KEY_PURPOSE, LinkSecrets, Sealer, reseal, reseal_access_key, reseal_bucket, reseal_client_authority,
     seal_headers, unseal_headers,
 };
-use rookery_metadata::{Entry, IngestEntry, Level, Metadata, State};
+use rookery_metadata::{Entry, IngestEntry, Metadata, State};
 use rookery_shard::{Command, Part};
 use rookery_storage::retained::Pages;
 use rookery_storage::retained::store::Store;
 use serde::{Deserialize, Serialize};
-use tokio::sync::oneshot;
 
 use crate::homes::calls::{HomeCalls, Question};
 
@@ -33,8 +25,6 @@ use crate::homes::calls::{HomeCalls, Question};
 const PAGE: Pages = Pages { messages: 2000, bytes: PART_BYTES, steps: 20_000 };
 /// A part of the topic tree without an upper end.
 const ALL: u64 = u64::MAX;
-/// How long a worker may take to answer.
-const WORKER_ANSWERS: Duration = Duration::from_secs(5);
 
 /// Where a part of the backup begins.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,9 +34,7 @@ enum Stage {
     Retained(BrokerId, Option<String>),
     /// Entries of this session shard, then of the shards after it.
     Shard(GroupId, rookery_shard::Cursor),
-    /// Sessions that this node keeps, from the end of its last answer on; then the sessions of the following nodes.
-    Queues(NodeId, Vec<u8>),
-    /// Instead, if shards have the queues: messages of this shard, then of the shards after it.
+    /// Queued messages of this shard, then of the shards after it.
     Messages(GroupId, MessagesCursor),
     /// As `Retained`, in this home, then in the homes after it.
     RetainedInHome(CellId, BrokerId, Option<String>),
@@ -61,8 +49,6 @@ type RetainedPart = (Vec<Retained>, Option<(BrokerId, Option<String>)>);
 /// What backups are made from.
 pub struct Backups {
     pub metadata: Metadata,
-    pub lease: Lease,
-    pub handover: Handover,
     pub home_calls: HomeCalls,
     pub retained: Store,
     pub consensus: SharedConsensus,
@@ -71,16 +57,11 @@ pub struct Backups {
 }
 
 impl Backups {
-    /// The part that `asked` names. `feeds` is set once this node serves, if shards have the queues.
+    /// The part that `asked` names. `feeds` is set once this node serves.
     ///
     /// # Errors
     /// The part cannot be made now; the text says why, for people.
-    pub async fn part(
-        &self,
-        asked: &BackupAsked,
-        workers: &[Arc<Mailbox>],
-        feeds: Option<&Feeds>,
-    ) -> Result<BackupPart, String> {
+    pub async fn part(&self, asked: &BackupAsked, feeds: Option<&Feeds>) -> Result<BackupPart, String> {
         let stage = match asked.after.is_empty() {
             true => Stage::Metadata(rookery_metadata::Cursor::START),
             false => serde_json::from_slice(&asked.after)
@@ -88,23 +69,11 @@ impl Backups {
         };
         let state = self.metadata.view();
         let cluster = state.cluster().ok_or("the cluster is still being founded: try again in a few seconds")?.id;
-        if state.level() < Level::BACKUPS {
-            return Err(
-                "a node runs an earlier release, or did so a few seconds ago: upgrade every node, then try again"
-                    .to_owned(),
-            );
-        }
-        // Its sessions may have left their homes since.
-        let is_outdated = matches!(stage, Stage::Queues(..)) && state.level() > Level::BEFORE_QUEUES;
-        if is_outdated || (Level::REPLICATED_QUEUES..Level::QUEUES_IN_USE).contains(&state.level()) {
-            return Err("the cluster is finishing an upgrade: begin the backup again in a few seconds".to_owned());
-        }
         let (items, next) = match stage {
             Stage::Metadata(from) => {
                 let (entries, next) = state.entries(from);
                 let to = Sealer::new(asked.seal, &[]);
-                // As long as nodes can return to release 0.1.0, that release must be able to restore the backup.
-                let first = asked.after.is_empty() && state.level() >= Level::AUTHORITY_IN_BACKUPS;
+                let first = asked.after.is_empty();
                 let authority = first.then(|| authority_for(&self.sealer, &to, self.rng.as_ref(), &state));
                 let entries = entries.into_iter().map(|entry| sealed_for(&self.sealer, &to, self.rng.as_ref(), entry));
                 let items = authority.into_iter().chain(entries).collect::<Result<Vec<_>, _>>()?;
@@ -123,16 +92,11 @@ impl Backups {
             }
             Stage::RetainedInHome(home, broker, after) => self.retained_in_home(&state, home, broker, after).await?,
             Stage::Shard(group, from) => self.shard(&state, group, from).await?,
-            Stage::Queues(node, after) => self.queues(&state, workers, node, after).await?,
             Stage::Messages(group, from) => messages(&state, feeds, group, from).await?,
         };
         let next = next.and_then(|next| serde_json::to_vec(&next).ok()).map(Bytes::from).unwrap_or_default();
-        let live = state.live_set();
-        // Once the shards have the queues, nothing is missing with a node.
-        let absent = state.nodes().filter(|node| state.level() <= Level::BEFORE_QUEUES && !live.contains_key(&node.id));
-        let absent = absent.map(|node| node.name.clone()).collect();
         let items = items.iter().map(Item::encode).collect();
-        Ok(BackupPart { cluster, shards: state.shards(), items, next, absent })
+        Ok(BackupPart { cluster, shards: state.shards(), items, next })
     }
 
     async fn shard(&self, state: &State, group: GroupId, from: rookery_shard::Cursor) -> Result<Found, String> {
@@ -142,8 +106,7 @@ impl Backups {
         let next = match (next, next_shard(state, group)) {
             (Some(from), _) => Stage::Shard(group, from),
             (None, Some(shard)) => Stage::Shard(shard, rookery_shard::Cursor::START),
-            _ if state.level() >= Level::REPLICATED_QUEUES => Stage::Messages(GroupId(1), MessagesCursor::default()),
-            _ => Stage::Queues(NodeId(0), Vec::new()),
+            (None, None) => Stage::Messages(GroupId(1), MessagesCursor::default()),
         };
         Ok((entries.into_iter().map(Item::Session).collect(), Some(next)))
     }
@@ -161,31 +124,6 @@ impl Backups {
             answer.ok_or_else(|| format!("no node of the home {region} sends its retained messages"))?;
         let next = next.map(|(broker, after)| Stage::RetainedInHome(home, broker, after));
         Ok((items.into_iter().map(Item::Retained).collect(), next.or(Some(after_retained(state, home)))))
-    }
-
-    async fn queues(
-        &self,
-        state: &State,
-        workers: &[Arc<Mailbox>],
-        asked: NodeId,
-        after: Vec<u8>,
-    ) -> Result<Found, String> {
-        let Some(node) = state.live_set().keys().copied().find(|node| *node >= asked) else {
-            return Ok((Vec::new(), None));
-        };
-        // A position from one node's answer means nothing to another node.
-        let after = if node == asked { Bytes::from(after) } else { Bytes::new() };
-        let SessionCopies { sessions, next } = if self.lease.incarnation().is_some_and(|own| own.node == node) {
-            copied(workers, &after).await.ok_or("the workers of this node do not answer: is it stopping?")?
-        } else {
-            let copies = self.handover.copy(node, after).await;
-            copies.map_err(|why| format!("node {node} did not send its sessions: {why}"))?
-        };
-        let next = match next.is_empty() {
-            true => Stage::Queues(NodeId(node.0 + 1), Vec::new()),
-            false => Stage::Queues(node, next.to_vec()),
-        };
-        Ok((sessions.into_iter().map(Item::Queue).collect(), Some(next)))
     }
 }
 
@@ -301,19 +239,4 @@ pub async fn read_retained(store: &Store, broker: BrokerId, after: Option<String
             .to_owned());
     }
     part.map_err(|error| format!("this node cannot read its retained messages ({error}): try another node"))
-}
-
-/// Copies of the sessions that this node's workers keep: the first ones, or those from the position that the last
-/// answer named. `None` if the workers do not answer.
-pub async fn copied(workers: &[Arc<Mailbox>], after: &[u8]) -> Option<SessionCopies> {
-    let (worker, from) = match after.is_empty() {
-        true => (0, CopyCursor::START),
-        false => serde_json::from_slice::<(u16, CopyCursor)>(after).ok()?,
-    };
-    let Some(mailbox) = workers.get(usize::from(worker)) else { return Some(SessionCopies::default()) };
-    let (reply, replied) = oneshot::channel();
-    mailbox.post(Mail::Copy { from, answer: Box::new(move |sessions, next| drop(reply.send((sessions, next)))) });
-    let (sessions, next) = tokio::time::timeout(WORKER_ANSWERS, replied).await.ok()?.ok()?;
-    let next = next.map_or((worker.checked_add(1)?, CopyCursor::START), |next| (worker, next));
-    Some(SessionCopies { sessions, next: serde_json::to_vec(&next).ok()?.into() })
 }

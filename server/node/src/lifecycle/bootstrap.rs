@@ -188,13 +188,7 @@ pub fn hosts(config: &Config) -> Vec<String> {
 ///
 /// # Errors
 /// The node cannot serve. The file stays for the next start.
-pub async fn complete(
-    data: &Path,
-    files: &NodeFiles,
-    level: Level,
-    groups: &Groups,
-    metadata: &Metadata,
-) -> Result<(), NodeError> {
+pub async fn complete(data: &Path, files: &NodeFiles, groups: &Groups, metadata: &Metadata) -> Result<(), NodeError> {
     let path = data.join(FOUNDING);
     let json = match fs::read(&path) {
         Ok(json) => json,
@@ -204,8 +198,8 @@ pub async fn complete(
         Err(error) => return Err(NodeError::Files(error)),
     };
     let founding = Founding::parse(&json).map_err(NodeError::Files)?;
-    // A backup may have queues that homes have kept. The node imports them before the last level of the switch.
-    let level = if founding.format == RESTORED { level.min(Level::QUEUE_IMPORT) } else { level };
+    // A backup of 0.1.0 has queues that the node must import before the last level.
+    let level = if founding.format == RESTORED { Level::QUEUE_IMPORT } else { Level::LATEST };
     match groups.initialize(GroupId::METADATA, &[files.node]).await {
         Ok(()) | Err(InitError::Already(_)) => {}
         Err(error) => return Err(NodeError::Founding(error.to_string())),
@@ -242,7 +236,7 @@ fn proposals(founding: &Founding, files: &NodeFiles, level: Level) -> Vec<Comman
             max_namespaces: DEFAULT_MAX_NAMESPACES,
         },
     };
-    let mut all = vec![
+    vec![
         CommandBody::InitCluster {
             id: files.cluster,
             ca_pem: files.ca_pem.clone(),
@@ -268,11 +262,8 @@ fn proposals(founding: &Founding, files: &NodeFiles, level: Level) -> Vec<Comman
         CommandBody::SetReplicas { groups: replicas },
         // So the cluster has all features from the moment that it is ready.
         CommandBody::RaiseLevel { to: level },
-    ];
-    if level >= Level::MAINTENANCE {
-        all.push(CommandBody::Maintenance(Maintenance::Replication(Replication::OF_NEW_CLUSTER)));
-    }
-    all
+        CommandBody::Maintenance(Maintenance::Replication(Replication::OF_NEW_CLUSTER)),
+    ]
 }
 
 pub(super) async fn propose(metadata: &Metadata, request: RequestId, body: CommandBody) -> Result<Outcome, NodeError> {

@@ -14,7 +14,7 @@ use rookery_base::rng::SharedRng;
 use rookery_cluster::backup::{About, BackupError, Item, Writer};
 use rookery_cluster::feeds::{MessagesCursor, copy_messages};
 use rookery_cluster::join::NodeFiles;
-use rookery_cluster::saved::Saved;
+use rookery_cluster::migrate::Saved;
 use rookery_config::Config;
 use rookery_edge::auth::Sealer;
 use rookery_metadata::State;

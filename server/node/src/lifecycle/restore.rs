@@ -23,7 +23,7 @@ use rookery_base::ids::{
 use rookery_base::rng::SharedRng;
 use rookery_cluster::backup::{About, BackupError, Item, PART_BYTES, Packer, Reader, Retained, Writer};
 use rookery_cluster::join::NodeFiles;
-use rookery_cluster::saved::{SavedBy, Saving};
+use rookery_cluster::migrate::{SavedBy, Saving};
 use rookery_config::Config;
 use rookery_edge::auth::{CA_KEY_PURPOSE, Sealer};
 use rookery_metadata::{CommandBody, Entry, Metadata, Outcome};
@@ -73,8 +73,6 @@ pub struct Contents {
     pub retained: u64,
     /// How many sessions.
     pub sessions: u64,
-    /// Bytes of the queues from before the switch to queues in shards. The first start reads them into memory.
-    pub queued: u64,
     /// Whether it has the cluster's certificate authority. Backups of release 0.1.0 have none.
     pub has_authority: bool,
 }
@@ -124,7 +122,6 @@ pub fn check(backup: &Path) -> Result<Contents, BackupError> {
         homes: BTreeSet::new(),
         retained: 0,
         sessions: 0,
-        queued: 0,
         has_authority: false,
     };
     while let Some(item) = reader.next_item()? {
@@ -136,10 +133,9 @@ pub fn check(backup: &Path) -> Result<Contents, BackupError> {
             }
             Item::Retained(_) => contents.retained += 1,
             Item::Session(BackupEntry::Session { .. }) => contents.sessions += 1,
-            Item::Queue(session) => contents.queued += session.state.len() as u64,
             Item::Authority { .. } => contents.has_authority = true,
 
-            Item::Metadata(_) | Item::Session(_) => {}
+            Item::Metadata(_) | Item::Session(_) | Item::Queue(_) => {}
         }
     }
     Ok(contents)

@@ -146,6 +146,7 @@ impl ClusterView for Admin {
         if !self.lease.may_serve() {
             return Err("this node has no lease: it cannot reach the leader of the metadata group".to_owned());
         }
+        api::migrate::is_finished(&self.metadata.view())?;
         if !self.links.ports_open.load(Ordering::Relaxed) {
             return Err("the ports for clients are not open yet".to_owned());
         }
@@ -234,7 +235,7 @@ impl ClusterView for Admin {
     fn backup(&self, asked: BackupAsked) -> BoxFuture<'_, Result<BackupPart, String>> {
         Box::pin(async move {
             let cluster = self.cells.cluster();
-            self.backups.part(&asked, cluster.mailboxes(), cluster.feeds.get()).await
+            self.backups.part(&asked, cluster.feeds.get()).await
         })
     }
 }

@@ -10,6 +10,7 @@ use rookery_base::ids::{BrokerId, NodeId};
 use rookery_base::limits::CLAIM_TIMEOUT;
 use rookery_broker::Mail;
 use rookery_broker::core::{PAST_CONNECTIONS, View as _};
+use rookery_cluster::control::clients_of;
 use rookery_metadata::State;
 use rookery_shard::worker_api::{CLIENTS_PER_PAGE, ClientsAsked, ClientsFound, KickedSession, TrafficAsked};
 use tokio::sync::oneshot;
@@ -119,7 +120,7 @@ pub(super) async fn everywhere(
         let answer = if node == services.node {
             here(services, asked.clone()).await.ok_or_else(|| "its workers do not answer".to_owned())
         } else {
-            services.handover.clients(node, asked, limit(asked)).await.map_err(|why| why.to_string())
+            clients_of(&services.peers, node, asked, limit(asked)).await.map_err(|why| why.to_string())
         };
         (node, answer)
     };

@@ -13,7 +13,7 @@ use rookery_broker::Mail;
 use rookery_cluster::forward::Forward;
 use rookery_cluster::join::NodeFiles;
 use rookery_edge::admission::{retained_bounds, settings_of};
-use rookery_metadata::{Broker, Change, Lease, Level, State};
+use rookery_metadata::{Broker, Change, Lease, State};
 use rookery_net::TlsPeerChannels;
 use rookery_raft::Groups;
 use rookery_storage::retained::store::Store;
@@ -131,7 +131,7 @@ fn gateways(own: NodeId, view: &State) -> BTreeMap<NodeId, NodeId> {
     let mut ranked = Vec::from_iter(view.taking_clients(CellId::CLUSTER).filter(|node| region(*node) != region(own)));
     ranked.sort_by_key(|node| rendezvous(node.0, own.0));
     let by_region = BTreeMap::from_iter(ranked.into_iter().map(|node| (region(node), node)));
-    let peers = view.live_set().keys().filter(|_| view.level() >= Level::GATEWAYS);
+    let peers = view.live_set().keys();
     peers.filter_map(|peer| Some((*peer, *by_region.get(&region(*peer))?))).collect()
 }
 
@@ -145,14 +145,6 @@ fn drop_retained_of_homes(services: &NodeServices, view: &State) {
 
 /// Tells workers and the store of retained messages what has changed since `seen`.
 fn tell(services: &NodeServices, retained: &Store, view: &State, seen: &State) {
-    if seen.level() < Level::HOOKS_AND_LOGINS && view.level() >= Level::HOOKS_AND_LOGINS {
-        // From now on, every node asks hooks.
-        let hooked = view.brokers().filter(|broker| broker.settings.on_publish.is_some());
-        hooked.for_each(|broker| reconfigure(services, retained, view, broker.id));
-    }
-    if seen.level() < Level::NAMED_PUBLISHERS && view.level() >= Level::NAMED_PUBLISHERS {
-        view.pushes().for_each(|push| reconfigure(services, retained, view, push.broker));
-    }
     match view.changes_since(seen.applied()) {
         Some(changes) => changes.for_each(|change| match change {
             Change::Broker { id, restricts } => {

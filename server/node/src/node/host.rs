@@ -10,7 +10,7 @@ use rookery_base::threads::Threads;
 use rookery_broker::{Mailbox, Worker, WorkerConfig};
 use rookery_cluster::control::SharedControl;
 use rookery_config::Config;
-use rookery_metadata::{Level, Metadata};
+use rookery_metadata::Metadata;
 use rookery_net::SharedNet;
 use rookery_raft::{GroupConfig, Groups};
 use rookery_storage::log::LogOpenError;
@@ -48,11 +48,6 @@ pub trait Host: Send + Sync + 'static {
     /// # Errors
     /// A log is damaged, or the disk fails.
     fn stores(&self, config: &Config) -> Result<Arc<Stores>, LogOpenError>;
-
-    /// The highest level that the node offers.
-    fn level(&self) -> Level {
-        rookery_base::mutants::level()
-    }
 
     /// Sees each replica before it starts, and may change its settings.
     fn replica(&self, config: GroupConfig) -> GroupConfig {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use rookery_base::ids::{CellId, Incarnation, WorkerId};
 use rookery_broker::{Accountant, Mail, Worker, WorkerConfig};
-use rookery_cluster::feeds::FeedsConfig;
+use rookery_cluster::feeds::{Feeds, FeedsConfig};
 use rookery_cluster::forward::{Forward, ForwardConfig};
 use rookery_cluster::leases::driver::LeaseStatus;
 use rookery_cluster::placement;
@@ -18,9 +18,9 @@ use rookery_net::swim::{DatagramKey, Members, SwimConfig};
 use rookery_shard::worker_api::SharedWorkerPort;
 use tokio::task::{JoinHandle, JoinSet};
 
-use super::queues::{QueueHost, Queues};
+use super::queues::QueueHost;
 use super::services::{NodeServices, Parts};
-use super::{Node, follow, local, recovery, switch};
+use super::{Node, follow, local, recovery};
 use crate::lifecycle::NodeError;
 use crate::metrics::ServingStats;
 use crate::peers::{card, datagrams};
@@ -105,6 +105,8 @@ impl Node {
         let Some(incarnation) = held else { return Ok(()) };
         if services.cell != CellId::CLUSTER {
             self.enter_home(services).await;
+        } else {
+            self.migrate(services, incarnation).await;
         }
         // R11 relies on this read: it includes every node whose lease was granted before this node's.
         let view = loop {
@@ -116,12 +118,8 @@ impl Node {
         };
         let running = running.insert(self.start_workers(services, incarnation, view.clone())?);
         self.cells.notify();
-        let queues = self.queues(running, incarnation);
         if services.cell == CellId::CLUSTER {
-            self.enter_cluster(running, incarnation, view, queues).await?;
-        } else {
-            queues.start(services, &mut running.tasks);
-            switch::accept_publishes(services);
+            self.enter_cluster(running, incarnation, view).await?;
         }
         *services.stats.lock() = Some(ServingStats {
             workers: running.workers.iter().map(Worker::stats).collect(),
@@ -162,7 +160,11 @@ impl Node {
         let forward = Forward::start_behind(config, &services.forwarding);
         services.begin(incarnation, forward.clone());
         let accountant = Arc::new(self.accountant.sibling());
-        mailboxes.iter().for_each(|mailbox| mailbox.post(Mail::AwaitHomes(true)));
+        let feeds = services.feeds.get_or_init(|| self.feeds(services, &forward, incarnation));
+        services.sessions.attach_feeds(feeds.clone());
+        for mailbox in mailboxes {
+            mailbox.post(Mail::ShardQueues(Box::new(feeds.clone())));
+        }
         let workers = (0..mailboxes.len() as u16).map(|id| {
             self.host.worker(WorkerConfig {
                 id: WorkerId(id),
@@ -177,11 +179,12 @@ impl Node {
         });
         let workers = workers.collect::<io::Result<Vec<_>>>().map_err(NodeError::Threads)?;
         let mut tasks = JoinSet::new();
+        tasks.spawn_on(feeds.clone().run(forward.clone().heard_from_all()), &self.shard_threads.handle());
         tasks.spawn(follow::workers(view, forward.clone(), services.clone()));
         Ok(Running { services: services.clone(), workers, forward, accountant, swim: None, tasks })
     }
 
-    fn queues(&self, Running { services, forward, .. }: &Running, own: Incarnation) -> Queues {
+    fn feeds(&self, services: &Arc<NodeServices>, forward: &Forward, own: Incarnation) -> Feeds {
         let host = QueueHost {
             metadata: self.metadata.clone(),
             retained: services.store.clone(),
@@ -201,8 +204,7 @@ impl Node {
             filters: forward.filters(),
             host: Box::new(host),
         };
-        let folder = (self.stores.disk.clone(), self.config.node.data_dir.clone());
-        Queues { config, forward: forward.clone(), threads: self.shard_threads.handle(), folder }
+        Feeds::new(config, self.shard_threads.handle())
     }
 
     /// Starts what only the cell of the cluster has. Returns when the workers may take clients.
@@ -211,14 +213,11 @@ impl Node {
         Running { services, tasks, swim, .. }: &mut Running,
         incarnation: Incarnation,
         view: Arc<State>,
-        queues: Queues,
     ) -> Result<(), NodeError> {
-        let (level, data) = (view.level(), self.config.node.data_dir.clone());
+        let data = self.config.node.data_dir.clone();
         tasks.spawn(follow::whereabouts(view, self.metadata.watch(), self.files.clone(), data, self.peers.clone()));
         let (members, _) = swim.insert(self.membership(incarnation, tasks).await?);
-        tasks.spawn(switch::run(services.clone(), level, queues));
-        tasks.spawn(switch::raise_levels(services.clone(), services.consensus.clone()));
-        switch::may_open(services, level).await;
+        self.import_leftover(services, incarnation, tasks).await;
         let local = local::new(&self.cells, &self.rng);
         services.features.begin(tasks, incarnation, local).await.map_err(NodeError::Feature)?;
         *self.admin.members.write() = Some(members.clone());

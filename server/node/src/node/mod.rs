@@ -18,13 +18,12 @@ mod cells;
 mod clients;
 mod drain;
 mod follow;
-mod handover;
 mod history;
 mod home_cell;
-mod homes;
 mod host;
 mod incarnation;
 mod local;
+mod migrate;
 mod monitoring;
 mod peer_port;
 mod ports;
@@ -33,7 +32,6 @@ mod recovery;
 mod services;
 mod start;
 mod stop;
-mod switch;
 
 use std::sync::Arc;
 
@@ -104,10 +102,11 @@ async fn run(host: Arc<dyn Host>, config: Config, mut stop: LocalBoxFuture<'_, (
     let removed = node.removal();
     let reason_to_stop = async {
         tokio::select! {
-            () = stop => Ok(()),
-            () = node.stopping() => Ok(()),
-            gone = removed.happened() => Err(gone),
-        }
+                    () = stop => Ok(()),
+                    () = node.stopping() => Ok(()),
+                    gone = removed.happened() => Err(gone),
+        error = migrate::watch_for_old_peers(&node.files, &node.metadata, &node.peers) => Err(error),
+                }
     };
     let (mut in_cluster, mut at_home) = (None, None);
     let ends = tokio::join!(

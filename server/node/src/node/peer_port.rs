@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use rookery_base::consensus::BoxFuture;
 use rookery_base::ids::NodeId;
-use rookery_cluster::control::NodeMetadata;
 use rookery_cluster::feeds;
 use rookery_cluster::join::reach::ReachService;
 use rookery_cluster::join::{AddressExchange, JoinAuthority, address_service, join_service};
@@ -34,7 +33,6 @@ pub struct PeerPort {
     pub groups: Groups,
     pub metadata: Metadata,
     pub lease: Lease,
-    pub meta: Arc<NodeMetadata>,
     pub links: Arc<Links>,
     /// This node's name.
     pub name: String,
@@ -72,9 +70,8 @@ impl PeerPort {
             gate: gate.clone(),
         });
         let more = self.config.seeds.into_iter().chain(self.last_known).collect();
-        let (links, lease, meta, introduced) =
-            (self.links.clone(), self.lease.clone(), self.meta.clone(), exchange.clone());
-        let introducing = async move { links.introduce(introduced, lease, &meta, more).await };
+        let (links, lease, introduced) = (self.links.clone(), self.lease.clone(), exchange.clone());
+        let introducing = async move { links.introduce(introduced, lease, more).await };
         let report = Box::new(move || self.links.report());
         let reach = ReachService { name: self.name, net: self.net.clone(), tls: self.tls.clone(), report };
         let cluster = self.cells.cluster();

@@ -9,36 +9,13 @@ use rookery_base::disk::SharedDisk;
 use rookery_base::ids::{BrokerId, GroupId, LogIndex, SessionId};
 use rookery_base::limits::QUEUED_BYTES;
 use rookery_base::topics::NamedQueue;
-use rookery_broker::Mail;
 use rookery_cluster::claims::Claims;
-use rookery_cluster::feeds::{BrokerQueueLimits, DiskFill, Feeds, FeedsConfig, FeedsHost};
-use rookery_cluster::forward::Forward;
+use rookery_cluster::feeds::{BrokerQueueLimits, DiskFill, FeedsHost};
 use rookery_metadata::Metadata;
 use rookery_shard::{QueueLimits, QueueSize};
 use rookery_storage::retained::store::Store;
-use tokio::runtime::Handle;
-use tokio::task::JoinSet;
 
 use super::services::NodeServices;
-
-/// The queues in shards, before this incarnation uses them.
-pub(super) struct Queues {
-    pub config: FeedsConfig,
-    pub forward: Forward,
-    /// The threads of the shards.
-    pub threads: Handle,
-    /// The data folder.
-    pub folder: (SharedDisk, PathBuf),
-}
-
-impl Queues {
-    pub fn start(self, services: &NodeServices, tasks: &mut JoinSet<()>) {
-        let feeds = services.feeds.get_or_init(|| Feeds::new(self.config, self.threads.clone()));
-        services.sessions.attach_feeds(feeds.clone());
-        services.mailboxes().iter().for_each(|mailbox| mailbox.post(Mail::ShardQueues(Box::new(feeds.clone()))));
-        tasks.spawn_on(feeds.clone().run(self.forward.heard_from_all()), &self.threads);
-    }
-}
 
 pub(super) struct QueueHost {
     pub metadata: Metadata,

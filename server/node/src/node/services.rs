@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use rookery_base::clock::SharedClock;
 use rookery_base::consensus::{BoxFuture, SharedConsensus};
 use rookery_base::ids::{BrokerId, CellId, ClientId, Epoch, Incarnation, IngestId, LogIndex, NodeId, Nonce, WorkerId};
+use rookery_base::level::Level;
 use rookery_base::limits::SUBACK_BARRIER;
 use rookery_broker::budgets::Budgets;
 use rookery_broker::core::{
@@ -20,7 +21,7 @@ use rookery_broker::transport::Incoming;
 use rookery_broker::{Answer, Mail, Mailbox, Services, SharedQuota};
 use rookery_cluster::claims::{Claims, LocalShards};
 use rookery_cluster::control::{
-    AppliedPort, ControlService, Handover, SharedControl, SharedMeta, SubscribersPort, subscribers_elsewhere,
+    AppliedPort, ControlService, SharedControl, SharedMeta, StatusPort, SubscribersPort, subscribers_elsewhere,
 };
 use rookery_cluster::feeds::Feeds;
 use rookery_cluster::forward::{Forward, ForwardService};
@@ -30,8 +31,8 @@ use rookery_metadata::Metadata;
 use rookery_net::SharedPeers;
 use rookery_shard::Progress;
 use rookery_shard::worker_api::{
-    ClaimRequest, EventsPublished, FeedPort, Home, KeptSession, Leave, Need, Replicas, Report, Run, SendError,
-    SessionAsked, SubscriptionChanges,
+    ClaimRequest, ClientsAsked, ClientsFound, EventsPublished, FeedPort, Home, KeptSession, Leave, Need, Replicas,
+    Report, Run, SendError, SessionAsked, SubscriptionChanges,
 };
 use rookery_storage::retained::Time;
 use rookery_storage::retained::store::Store;
@@ -40,9 +41,8 @@ use tokio::sync::{Semaphore, oneshot, watch};
 use tonic::service::Routes;
 
 use super::cells::Cells;
-use super::handover;
 use super::home_cell::Contact;
-use super::switch::Stage;
+use super::{clients, migrate};
 use crate::features::Features;
 use crate::homes::Workers as _;
 use crate::metrics::ServingStats;
@@ -55,16 +55,11 @@ const COUNTS_AT_ONCE: usize = 64;
 /// The rest of the node, as the workers of one incarnation see it. It derefs to the [`Parts`] of their cell.
 pub struct NodeServices {
     parts: Parts,
-    pub(super) me: Weak<Self>,
     pub(super) cells: Weak<Cells>,
-    /// The incarnation is ending, so it accepts no more sessions.
-    pub(super) stops: AtomicBool,
     /// Set once the workers take clients.
     pub(super) stats: Mutex<Option<ServingStats>>,
-    /// Whether the workers keep sessions, and have those that were saved on disk. Until then, the node saves none, which
-    /// would replace that file. So it takes none over either.
-    pub(super) is_home: AtomicBool,
-    pub(super) stage: watch::Sender<Stage>,
+    /// Whether this incarnation has done its part of the queue migration.
+    pub(super) has_imported: AtomicBool,
     pub sessions: Claims,
     pub control: Handle,
     quota: SharedQuota,
@@ -72,11 +67,10 @@ pub struct NodeServices {
     counts: Semaphore,
     /// The figures below `$SYS`; `None` if they are off.
     figures: Option<NodeFigures>,
-    pub(super) drains: handover::Drains,
     mailboxes: Vec<Arc<Mailbox>>,
     pub(super) forwarding: ForwardService,
     forward: OnceLock<Forward>,
-    /// Set if shards have the queues of sessions.
+    /// Set before the workers start.
     pub(super) feeds: OnceLock<Feeds>,
     /// The incarnation under which the workers serve.
     incarnation: OnceLock<Incarnation>,
@@ -103,7 +97,6 @@ pub struct Parts {
     pub shard_threads: Handle,
     pub metadata: Metadata,
     pub contact: Arc<Contact>,
-    pub handover: Handover,
     pub admission: Arc<Admission>,
     pub(crate) features: Arc<Features>,
     pub budgets: Arc<Budgets>,
@@ -127,19 +120,15 @@ impl NodeServices {
         };
         let (since, watched) = (clock.now(), Arc::default());
         let figures = |interval| NodeFigures { interval, workers, node, clock, since, metadata, store, watched };
-        Arc::new_cyclic(|me| Self {
-            me: me.clone(),
+        Arc::new(Self {
             cells,
-            stops: AtomicBool::new(false),
             stats: Mutex::default(),
-            is_home: AtomicBool::new(false),
-            stage: watch::Sender::default(),
+            has_imported: AtomicBool::new(false),
             sessions,
             control: Handle::current(),
             quota: SharedQuota::default(),
             counts: Semaphore::new(COUNTS_AT_ONCE),
             figures: parts.sys_interval.map(figures),
-            drains: handover::Drains::default(),
             mailboxes: (0..workers).map(|_| Arc::default()).collect(),
             forwarding: ForwardService::default(),
             forward: OnceLock::new(),
@@ -263,11 +252,8 @@ impl Services for NodeServices {
         self.sessions.persist(changes);
     }
 
-    fn recall(self: Arc<Self>, worker: WorkerId, broker: BrokerId, client: ClientId, nonce: Nonce) {
-        match self.feeds.get() {
-            Some(_) => self.sessions.recall(broker, client, nonce),
-            None => handover::recall(self, worker, broker, client, nonce),
-        }
+    fn recall(self: Arc<Self>, _: WorkerId, broker: BrokerId, client: ClientId, nonce: Nonce) {
+        self.sessions.recall(broker, client, nonce);
     }
 
     fn feeds(&self) -> Option<&dyn FeedPort> {
@@ -278,13 +264,9 @@ impl Services for NodeServices {
         self.sessions.progress(nonce, epoch, progress);
     }
 
-    fn find_ended(&self, worker: WorkerId, kept: Vec<KeptSession>) {
-        self.sessions.find_ended(worker, kept);
-    }
+    fn find_ended(&self, _: WorkerId, _: Vec<KeptSession>) {}
 
-    fn fetch(self: Arc<Self>, worker: WorkerId, home: Home, asked: SessionAsked, answer: Answer) {
-        handover::fetch(self, worker, home, asked, answer);
-    }
+    fn fetch(self: Arc<Self>, _: WorkerId, _: Home, _: SessionAsked, _: Answer) {}
 
     fn store(&self) -> Option<Store> {
         Some(self.store.clone())
@@ -380,5 +362,15 @@ impl AppliedPort for NodeServices {
                 None => std::future::pending().await,
             }
         })
+    }
+}
+
+impl StatusPort for NodeServices {
+    fn clients(&self, asked: ClientsAsked) -> BoxFuture<'_, Option<ClientsFound>> {
+        Box::pin(clients::here(self, asked))
+    }
+
+    fn ready_for(&self, incarnation: Incarnation) -> Option<Level> {
+        migrate::ready_for(self, incarnation)
     }
 }

@@ -13,7 +13,7 @@ use rookery_base::rng::{SharedRng, SystemRng};
 use rookery_base::threads::Threads;
 use rookery_broker::Accountant;
 use rookery_broker::budgets::Budgets;
-use rookery_cluster::control::{GrpcControl, Handover, NodeMetadata, SharedControl, SharedMeta};
+use rookery_cluster::control::{GrpcControl, NodeMetadata, SharedControl, SharedMeta};
 use rookery_cluster::join::{NodeFiles, keep_renewed};
 use rookery_cluster::leases::driver::Lease;
 use rookery_cluster::placement::driver::Placement;
@@ -35,7 +35,7 @@ use super::home_cell::{Contact, HomeAnswers};
 use super::monitoring::NodeHealth;
 use super::peer_port::PeerPort;
 use super::services::Parts;
-use super::{Administration, Host, Node, drain, follow, history, local, recovery};
+use super::{Administration, Host, Node, drain, follow, history, local, migrate, recovery};
 use crate::features::Features;
 use crate::homes::calls::HomeCalls;
 use crate::homes::{self};
@@ -103,15 +103,18 @@ impl Node {
         groups.add_group(host.replica(GroupConfig::metadata(stores.metadata.clone(), Box::new(machine)))).await?;
         let consensus: SharedConsensus = Arc::new(groups.clone());
         let metadata = Metadata::new(consensus.clone(), views.subscribe(), clock.clone(), rng.clone());
+        if let Err(error) = migrate::refuse_old_peers(&files, &metadata.view(), &peers).await {
+            groups.shutdown().await;
+            stores.close();
+            return Err(error);
+        }
         let control: SharedControl = host.control(Arc::new(GrpcControl::new(shared_peers)));
         let folder =
             Folder::open(data, &files, (host.net(), tls.ca_hash()), &clock, &groups, &metadata, &stores.retained);
         let folder = Arc::new(folder.map_err(NodeError::Files)?);
         let begin = folder.clone();
         let begin = Arc::new(move |last, next| begin.begin(last, next));
-        let own_metadata =
-            Arc::new(NodeMetadata::new(metadata.clone(), files.node, card::card(config, host.level()), begin));
-        let meta: SharedMeta = own_metadata.clone();
+        let meta: SharedMeta = Arc::new(NodeMetadata::new(metadata.clone(), files.node, card::card(config), begin));
         let mut tasks = JoinSet::new();
         tasks.spawn(folder.clone().check());
         tasks.spawn(follow::addresses(files.node, metadata.watch(), peers.clone(), groups.clone()));
@@ -122,13 +125,13 @@ impl Node {
         tasks.spawn(shards.clone().run());
         tasks.spawn(shards.clone().watch_disk());
         let links = links(files.node, &clock, &metadata, &peers, shards.clone());
-        bootstrap::complete(data, &files, host.level(), &groups, &metadata).await?;
+        bootstrap::complete(data, &files, &groups, &metadata).await?;
         let lease = Lease::start(files.node, clock.clone(), consensus.clone(), meta.clone(), control.clone());
         let retained = stores.retained.clone();
         lease.watch_disk(Box::new(move || retained.disk_wait()));
         let sealer = sealing_key::find_sealer(config, &files).await?;
-        let (outbound, budgets, handover) =
-            (outbound(config)?, budgets(config, &metadata), Handover::new(peers.clone()));
+        let outbound = outbound(config)?;
+        let budgets = budgets(config, &metadata);
         let (domain, handshakes) = (config.node.domain.clone(), handshake_threads.handle());
         let admission =
             Admission::new(metadata.clone(), clock.clone(), domain, outbound.clone(), sealer.clone(), handshakes);
@@ -143,7 +146,6 @@ impl Node {
             outbound: outbound.clone(),
             budgets: budgets.clone(),
             peers: peers.clone(),
-            handover: handover.clone(),
             activity: Arc::default(),
             consensus: consensus.clone(),
             replicas: shards.of(CellId::CLUSTER).sources(),
@@ -164,7 +166,6 @@ impl Node {
             shard_threads: shard_threads.handle(),
             metadata: metadata.clone(),
             contact: Arc::new(Contact::new(lease.clone())),
-            handover: handover.clone(),
             admission: Arc::new(admission),
             features: Arc::new(features),
             budgets,
@@ -191,7 +192,6 @@ impl Node {
             groups: groups.clone(),
             metadata: metadata.clone(),
             lease: lease.clone(),
-            meta: own_metadata,
             links: links.clone(),
             name: files.name.clone(),
             cells: cells.clone(),
@@ -224,8 +224,6 @@ impl Node {
             distances: peers.distances(),
             backups: Backups {
                 metadata: metadata.clone(),
-                lease: lease.clone(),
-                handover,
                 home_calls,
                 retained: stores.retained.clone(),
                 consensus: consensus.clone(),

@@ -1,6 +1,5 @@
 //! Stops a node in an order that keeps the clients of the other nodes from waiting.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -9,18 +8,22 @@ use rookery_base::ids::CellId;
 use rookery_broker::mqtt::codec::ReasonCode;
 use rookery_broker::{Mail, Stop};
 use rookery_cluster::placement;
+use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use super::homes::{self, SessionSaver};
 use super::incarnation::Running;
 use super::services::NodeServices;
-use super::switch::Stage;
 use super::{End, Node};
 use crate::lifecycle::NodeError;
 
 /// How long a stopping node may take to end its lease in the metadata. Then the others need not wait until the lease
 /// expires.
 const FAREWELL: Duration = Duration::from_secs(2);
+/// How long a stopping node waits for the client events of its connections. Without the wait, they might say that the
+/// node was lost, or be published twice.
+const REPORTED_WITHIN: Duration = Duration::from_secs(1);
+/// Pause between two checks of those events.
+const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 impl Node {
     pub(super) async fn stop(mut self, running: [Option<Running>; 2], end: &Result<End, NodeError>) {
@@ -69,28 +72,21 @@ impl Node {
         end: &Result<End, NodeError>,
     ) {
         services.stats.lock().take();
-        services.stops.store(true, Ordering::Relaxed);
         if services.cell == CellId::CLUSTER {
             self.admin.links.ports_open.store(false, Ordering::Relaxed);
         }
-        let has_served = services.cell != CellId::CLUSTER || *services.stage.borrow() > Stage::Loading;
-        if has_served && matches!(end, Ok(End::Stopped)) {
-            homes::leave(services, reason_of(end)).await;
+        if matches!(end, Ok(End::Stopped)) {
+            let _ = timeout(REPORTED_WITHIN, disconnect_all(services, reason_of(end))).await;
         }
-        let session_saver = self.session_saver(services, end);
         for worker in &*workers {
-            worker.mailbox().post(Mail::Stop(Stop { reason: reason_of(end), save: session_saver.save() }));
+            worker.mailbox().post(Mail::Stop(Stop { reason: reason_of(end), save: None }));
         }
         for worker in std::mem::take(workers) {
             worker.ended().await;
         }
-        // The other nodes wait for the workers until the lease has ended, so that does not wait for the disk.
-        let end_lease = async {
-            if !matches!(end, Ok(End::IncarnationOver)) {
-                let _ = timeout(FAREWELL, services.lease.end()).await;
-            }
-        };
-        tokio::join!(session_saver.finish(), end_lease);
+        if !matches!(end, Ok(End::IncarnationOver)) {
+            let _ = timeout(FAREWELL, services.lease.end()).await;
+        }
         forward.stop();
     }
 
@@ -105,15 +101,20 @@ impl Node {
         }
         tasks.shutdown().await;
     }
+}
 
-    /// Where the workers save their sessions at the end of this incarnation. If the data folder no longer belongs to this
-    /// node, they save nothing.
-    fn session_saver(&self, services: &Arc<NodeServices>, end: &Result<End, NodeError>) -> SessionSaver {
-        match end {
-            _ if !services.is_home.load(Ordering::Relaxed) => SessionSaver::nowhere(),
-            Err(NodeError::Removed { .. } | NodeError::Superseded { .. }) => SessionSaver::nowhere(),
-            _ => SessionSaver::begin(services, &self.stores.disk, &self.config.node.data_dir),
-        }
+/// Closes all connections, and waits until the client events about that are settled.
+async fn disconnect_all(services: &NodeServices, reason: ReasonCode) {
+    for mailbox in services.mailboxes() {
+        mailbox.post(Mail::CloseAll { reason });
+    }
+    for mailbox in services.mailboxes() {
+        let (done, is_done) = oneshot::channel();
+        mailbox.post(Mail::Sync(Box::new(move || _ = done.send(()))));
+        let _ = is_done.await;
+    }
+    while !services.sessions.are_events_settled() {
+        tokio::time::sleep(LOOK_EVERY).await;
     }
 }
 

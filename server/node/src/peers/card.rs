@@ -45,13 +45,13 @@ fn client_address(peer: &str, at: SocketAddr) -> String {
 }
 
 /// The card that the node registers with.
-pub fn card(config: &Config, level: Level) -> NodeCard {
+pub fn card(config: &Config) -> NodeCard {
     NodeCard {
         addresses: addresses(config),
         region: config.node.region.clone(),
         zone: config.node.zone.clone(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        level,
+        level: Level::LATEST,
     }
 }
 

@@ -10,7 +10,6 @@ use parking_lot::Mutex;
 use rookery_base::clock::{Moment, SharedClock};
 use rookery_base::ids::{Incarnation, NodeId};
 use rookery_base::names::named;
-use rookery_cluster::control::NodeMetadata;
 use rookery_cluster::join::AddressExchange;
 use rookery_cluster::join::reach::{self, BrokenLink, CallBack, Fault, Remaining, Report};
 use rookery_cluster::leases::driver::Lease;
@@ -97,13 +96,7 @@ impl Links {
 
     /// Whenever this node has no lease: exchanges addresses with the other nodes, and with whoever is at `more`
     /// addresses. The metadata has no address of a new node, and needs a majority to record changed ones. Never returns.
-    pub async fn introduce(
-        &self,
-        exchange: Arc<AddressExchange>,
-        lease: Lease,
-        meta: &NodeMetadata,
-        more: Vec<String>,
-    ) {
+    pub async fn introduce(&self, exchange: Arc<AddressExchange>, lease: Lease, more: Vec<String>) {
         let mut status = lease.status();
         let mut is_new =
             self.metadata.view().node(self.own).is_none_or(|it| it.lease == rookery_metadata::Lease::Never);
@@ -123,7 +116,6 @@ impl Links {
             for complaint in &complaints {
                 tracing::warn!("{complaint}; open that port for TCP and UDP, or correct cluster.advertise");
             }
-            meta.register_before_catching_up(complaints.is_empty() && answers.contains(&CallBack::Unsupported));
             self.found.lock().complaint = complaints.into_iter().next();
         }
     }

@@ -61,7 +61,7 @@ fn warning(survey: &Survey) -> String {
         "  recent revocations. Some changes that were reported as failed may be there.".to_owned(),
         "- retained messages, as this node last had them".to_owned(),
         format!("- {sessions}"),
-        "- if a node still ran 0.1.0: only the messages queued on this node, and only if it was stopped properly"
+        "- from a data directory of 0.1.0: only the messages queued on this node, and only if it was stopped properly"
             .to_owned(),
         "The other nodes cannot be used as they are: empty their data folders, then let them join the new cluster."
             .to_owned(),

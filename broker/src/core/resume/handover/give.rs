@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rookery_base::clock::Moment;
 use rookery_base::ids::{BrokerId, ClientId};
-use rookery_base::limits::{SESSION_DRAIN_TIMEOUT, SESSION_FETCH_TIMEOUT};
+use rookery_base::limits::SESSION_FETCH_TIMEOUT;
 use rookery_shard::worker_api::{Holder, SessionAsked};
 
 use super::{Core, Effect, Fetched};
@@ -12,8 +12,7 @@ use super::{Core, Effect, Fetched};
 /// How long a request waits for a session that cannot leave yet. The other worker must wait longer than this: otherwise
 /// the state could be sent after the other worker has given up.
 const LEAVE_WITHIN: Duration = Duration::from_secs(5);
-const _: () =
-    assert!((LEAVE_WITHIN.as_millis() + SESSION_DRAIN_TIMEOUT.as_millis()) < SESSION_FETCH_TIMEOUT.as_millis());
+const _: () = assert!(LEAVE_WITHIN.as_millis() < SESSION_FETCH_TIMEOUT.as_millis());
 
 /// A request for a session that cannot leave yet. Their number is bounded by the CONNECTs at other workers.
 #[derive(Debug)]

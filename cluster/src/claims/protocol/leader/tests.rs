@@ -1,5 +1,7 @@
 use bytes::Bytes;
 use rookery_base::ids::IncarnationNumber;
+use rookery_base::ids::Nonce;
+use rookery_shard::Claimant;
 use rookery_shard::{Revocation, Tally};
 
 use super::*;

@@ -123,7 +123,6 @@ struct Shared {
     wake: Condvar,
     sound: AtomicBool,
     complete: AtomicBool,
-    peers_refuse: AtomicBool,
     /// The cluster's time when the node last had all messages.
     caught_up: Mutex<Option<UnixMillis>>,
 }
@@ -176,7 +175,6 @@ impl Store {
             wake: Condvar::new(),
             sound: AtomicBool::new(opened.caught_up.is_some() && !opened.damaged),
             complete: AtomicBool::new(false),
-            peers_refuse: AtomicBool::new(false),
             caught_up: Mutex::new(opened.caught_up),
         });
         let by_hand = config.by_hand;
@@ -202,16 +200,6 @@ impl Store {
         };
         *self.thread.lock() = Some(std::thread::Builder::new().name("retained".into()).spawn(run)?);
         Ok(())
-    }
-
-    /// Whether a live peer of version 0.0.1 would now refuse messages of this node, because its wall clock is behind.
-    pub fn peers_refuse(&self) -> bool {
-        self.shared.peers_refuse.load(Ordering::Acquire)
-    }
-
-    /// See [`Store::peers_refuse`].
-    pub fn set_peers_refuse(&self, refuse: bool) {
-        self.shared.peers_refuse.store(refuse, Ordering::Release);
     }
 
     /// Sets a broker's limits. Messages that it has already stay. Call this for each existing broker.

@@ -332,8 +332,8 @@ fn a_torn_end_is_cut_off() {
 
 /// A peer that serves, at the time `since`.
 fn serving(since: u64) -> PeerTime {
-    let now = Some(UnixMillis(WALL + since));
-    PeerTime { latest: Time::default(), now, complete_at: now, complete: true }
+    let now = UnixMillis(WALL + since);
+    PeerTime { latest: Time::default(), now, complete_at: Some(now), complete: true }
 }
 
 #[test]
@@ -520,12 +520,4 @@ fn who_starts_takes_over_the_time_of_those_who_serve() {
         store.meet(&peer);
         assert_eq!(store.cluster_time(), UnixMillis(WALL + now));
     }
-}
-
-#[test]
-fn a_peer_that_goes_by_its_wall_clock_is_not_outrun() {
-    let store = open(&MemDisk::new(1));
-    let ago = |time: Duration| UnixMillis(WALL - time.as_millis() as u64);
-    assert!(!store.is_ahead_of(ago(limits::CLOCK_AHEAD_MOST)));
-    assert!(store.is_ahead_of(ago(limits::CLOCK_AHEAD_MOST + Duration::from_millis(1))));
 }

@@ -28,8 +28,8 @@ pub(super) struct ClusterTime {
 pub struct PeerTime {
     /// The latest hybrid time that it gave or saw.
     pub latest: Time,
-    /// Its cluster time. `None` for version 0.0.1, which has none.
-    pub now: Option<UnixMillis>,
+    /// Its cluster time.
+    pub now: UnixMillis,
     /// When it last had all messages. `None` if it never had.
     pub complete_at: Option<UnixMillis>,
     /// Whether it has all messages now.
@@ -121,9 +121,7 @@ impl Store {
     /// seen. Says whether to copy the peer's messages.
     pub fn meet(&self, peer: &PeerTime) -> Meeting {
         self.shared.time.hybrid.fetch_max(peer.latest.0, Ordering::AcqRel);
-        if let Some(now) = peer.now {
-            self.shared.time.hear(now, peer.complete);
-        }
+        self.shared.time.hear(peer.now, peer.complete);
         if self.complete() {
             return if peer.complete { Meeting::Copy } else { Meeting::Later };
         }
@@ -140,13 +138,6 @@ impl Store {
             (None, Some(_)) => Meeting::Later,
             _ => Meeting::Copy,
         }
-    }
-
-    /// Whether a peer of version 0.0.1, whose wall clock shows `theirs`, would now refuse a message of this node, and
-    /// stop the stream.
-    pub fn is_ahead_of(&self, theirs: UnixMillis) -> bool {
-        let next = self.latest().wall().max(self.cluster_time());
-        next.0.saturating_sub(theirs.0) > limits::CLOCK_AHEAD_MOST.as_millis() as u64
     }
 
     /// The node's incarnation has ended. The next one must catch up, like a node that starts.

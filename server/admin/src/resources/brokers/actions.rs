@@ -6,7 +6,7 @@ pub mod limits;
 use rookery_base::ids::BrokerId;
 use rookery_edge::auth::{Lifetime, generate_key};
 use rookery_metadata::{
-    BrokerLimits, BrokerPatch, BrokerSettings, CommandBody, Created, Level, List, NameChange, Preset, Within,
+    BrokerLimits, BrokerPatch, BrokerSettings, CommandBody, Created, List, NameChange, Preset, Within,
 };
 use rookery_proto::admin;
 
@@ -34,8 +34,7 @@ pub async fn create(call: Call, r: admin::CreateBrokerRequest) -> ApiResult<admi
         hook.audit(with_limits(about.secret("on_publish", !r.on_publish_url.is_empty()), Some(preset), &limits))
     };
     let caller = call.change(Access::USER, "create broker", &r.request_id, about).await?;
-    auth.check(&caller.state)?;
-    hook.check(&caller.state)?;
+    hook.check()?;
     limits::check_large(&caller, &limits)?;
     let mut settings = BrokerSettings {
         description: r.description,
@@ -86,8 +85,7 @@ pub async fn update(call: Call, r: admin::UpdateBrokerRequest) -> ApiResult<admi
         hook.audit(with_limits(about.secret("on_publish", r.on_publish_url.is_some()), preset, &limits))
     };
     let caller = call.change(Access::USER, "update broker", &r.request_id, about).await?;
-    auth.check(&caller.state)?;
-    hook.check(&caller.state)?;
+    hook.check()?;
     limits::check_large(&caller, &limits)?;
     let on_publish = r.on_publish_url.map(|url| checked_url(&caller, &url)).transpose()?;
     let (description, expiration) = (r.description, expiration.map(seconds));
@@ -107,11 +105,6 @@ pub async fn update(call: Call, r: admin::UpdateBrokerRequest) -> ApiResult<admi
         patch.on_publish_headers = checked_headers(&caller, id, url.as_deref(), &r.on_publish_headers)?;
         let seconds = || cut_off.seconds(caller.state.cut_off_limit(id).as_secs());
         patch.cut_off_s = cut_off.is_set().then(seconds).transpose()?;
-        // An earlier release does not know that the old name goes on working.
-        if patch.name.is_some() && caller.state.level() < Level::ACCESS_CONTROL {
-            let why = "a broker can be renamed only when every node of the cluster runs this release";
-            return Err(ApiError::precondition(why));
-        }
         Ok(match changes_limits {
             true => CommandBody::ChangeBroker { id, patch, limits },
             false => CommandBody::UpdateBroker { id, patch },

@@ -6,7 +6,7 @@ use std::str::FromStr as _;
 
 use rookery_base::ids::{BrokerId, NamespaceId, NodeId};
 use rookery_base::topics::{validate_filter, validate_topic};
-use rookery_metadata::{Level, Scope};
+use rookery_metadata::Scope;
 use rookery_proto::admin;
 use rookery_shard::worker_api::{
     CLIENTS_PER_PAGE, ClientKey, ClientsAsked, ClientsWanted, KickedSession, RefusalsWanted, SeenClient, SeenRefusal,
@@ -172,10 +172,6 @@ pub async fn trace(call: Call, r: admin::TraceRequest) -> ApiResult<admin::Trace
         validate_filter(filter).map_err(|error| ApiError::invalid(format!("topic {filter:?}: {error}")))?;
     }
     let caller = call.read(Access::USER).await?;
-    if caller.state.level() < Level::HOOKS_AND_LOGINS {
-        let why = "tracing needs a newer version of Rookery on every node: upgrade all nodes first";
-        return Err(ApiError::precondition(why));
-    }
     // Never 0, which asks for a new one.
     let trace = if r.trace == 0 { caller.rng.u64() | 1 } else { r.trace };
     let (broker, client, filter) = (caller.broker(&target)?.id, client.map(Into::into), filter.map(Into::into));

@@ -17,7 +17,7 @@ use rookery_base::consensus::GroupStatus;
 use rookery_base::distance::RoundTrip;
 use rookery_base::ids::{GroupId, NodeId};
 use rookery_cluster::join::JoinToken;
-use rookery_metadata::{CommandBody, Lease, Level, NodeRecord, State};
+use rookery_metadata::{CommandBody, Lease, NodeRecord, State};
 use rookery_net::membership::{Member, MemberState};
 use rookery_net::pki::CaHash;
 use rookery_proto::admin;
@@ -33,7 +33,7 @@ use crate::resources::tokens::actions::{made_before, warning_of_expiry};
 
 const OPERATOR: Access = Access::ADMIN.of_cluster();
 /// The status and the list of members come from this node's own state, and need no majority.
-const OBSERVER: Access = Access::VIEWER.of_cluster().local();
+const OBSERVER: Access = Access::VIEWER.of_cluster().local().in_migration();
 
 /// What encrypted positions in a backup are for.
 const POSITION: &[u8] = b"backup position";
@@ -117,20 +117,20 @@ pub async fn backup(call: Call, r: admin::BackupRequest) -> ApiResult<admin::Bac
     } else {
         call.read(OPERATOR).await?
     };
-    let (purpose, sealed) = ([POSITION, &r.seal].concat(), caller.state.level() >= Level::ACCESS_CONTROL);
-    let after = if sealed && !r.after.is_empty() {
+    let purpose = [POSITION, &r.seal].concat();
+    let after = if !r.after.is_empty() {
         let foreign = |_| ApiError::invalid("the position `after` is not from an earlier part of this backup");
         caller.sealer.unseal(&purpose, &r.after).map_err(foreign)?.into()
     } else {
         r.after
     };
     let part = caller.cluster.backup(BackupAsked { seal, after }).await;
-    let BackupPart { cluster, shards, items, mut next, absent } =
+    let BackupPart { cluster, shards, items, mut next } =
         part.map_err(|why| ApiError::new(ApiErrorKind::Unavailable, why))?;
-    if sealed && !next.is_empty() {
+    if !next.is_empty() {
         next = caller.sealer_for(&caller.state).seal(&purpose, &next, caller.rng.as_ref()).into();
     }
-    Ok(admin::BackupReply { cluster: cluster.to_string(), shards, items, next, absent })
+    Ok(admin::BackupReply { cluster: cluster.to_string(), shards, items, next, absent: Vec::new() })
 }
 
 fn node_is_named(node: &str) -> ApiResult<()> {

@@ -7,14 +7,12 @@ use rookery_base::clock::UnixMillis;
 use rookery_base::ids::{BrokerId, NamespaceId};
 use rookery_base::limits::MAX_CREDENTIALS_PER_CALL;
 use rookery_edge::auth;
-use rookery_edge::auth::{
-    Clients, Credential, Order, Revoked, TopicAcl, issue_certificates, revocable, revoked_client,
-};
+use rookery_edge::auth::{Clients, Credential, Order, Revoked, issue_certificates, revocable, revoked_client};
 use rookery_metadata::{CommandBody, Position, State};
 use rookery_proto::admin;
 
 use crate::api::audit::About;
-use crate::api::filters::{check_upgraded, check_variables, topic_acl};
+use crate::api::filters::topic_acl;
 use crate::api::parse::{self, BrokerRef};
 use crate::api::{Access, ApiError, ApiResult, Call, Caller, Listed, Writer, rfc3339};
 
@@ -52,7 +50,7 @@ pub async fn issue(call: Call, r: admin::IssueRequest) -> ApiResult<admin::Issue
     parse::request_id(&r.request_id)?;
     let caller = call.audited(Access::USER, ISSUE_CREDENTIALS, |it| it.about_broker(&target)).await?;
     let (state, broker) = (&caller.state, caller.broker(&target)?.id);
-    check_order(state, &order)?;
+    check_order(&order)?;
     let issued = match wanted {
         Wanted::Certificate(request) => certificates(&caller, broker, order, request.as_deref()).await?,
         Wanted::Enough if !state.auth_type(broker).has_token() => certificates(&caller, broker, order, None).await?,
@@ -64,17 +62,14 @@ pub async fn issue(call: Call, r: admin::IssueRequest) -> ApiResult<admin::Issue
     Ok(reply(issued))
 }
 
-fn check_order(state: &State, order: &Order) -> ApiResult<()> {
-    if let Some(prefix) = &order.client_prefix {
-        check_upgraded(state, "a credential for many client IDs")?;
-        if prefix.len() > MAX_PREFIX_BYTES || prefix.chars().any(char::is_control) || prefix.contains("${") {
-            return Err(ApiError::invalid(format!(
-                "client_id_prefix has at most {MAX_PREFIX_BYTES} bytes, and no variables or control characters"
-            )));
-        }
+fn check_order(order: &Order) -> ApiResult<()> {
+    let Some(prefix) = &order.client_prefix else { return Ok(()) };
+    if prefix.len() > MAX_PREFIX_BYTES || prefix.chars().any(char::is_control) || prefix.contains("${") {
+        return Err(ApiError::invalid(format!(
+            "client_id_prefix has at most {MAX_PREFIX_BYTES} bytes, and no variables or control characters"
+        )));
     }
-    let rights = order.acl.clone().into_rights();
-    check_variables(state, rights.publish.iter().chain(&rights.subscribe))
+    Ok(())
 }
 
 pub async fn revoke(call: Call, r: admin::RevokeRequest) -> ApiResult<admin::RevokeReply> {
@@ -90,9 +85,6 @@ pub async fn revoke(call: Call, r: admin::RevokeRequest) -> ApiResult<admin::Rev
                 Some(_) => ApiError::invalid(format!("{why}; {NOT_FOR_HUBS}")),
                 None => ApiError::invalid(why.to_string()),
             })?;
-            if text.trim().starts_with("serial:") && text.contains('@') {
-                check_upgraded(state, "a serial number with its issuer")?;
-            }
             jtis.extend(revoked.entries(state, broker, now));
             replaced.extend(revoked.replaces(state, broker));
         }
@@ -175,9 +167,6 @@ async fn certificates(
             "certificates admit other client IDs after `rookery broker certificates --as-users`",
         ));
     }
-    if order.acl != TopicAcl::all() {
-        check_upgraded(&caller.state, "a certificate with topics")?;
-    }
     let (now, asked) = (caller.clock.wall(), (order, csr));
     let state = auth_type::with_authority(caller, broker).await?;
     Ok(issue_certificates(&state, &caller.sealer, broker, asked, now, caller.rng.as_ref())?)
@@ -188,7 +177,7 @@ fn about(caller: &Caller, target: &BrokerRef, named: &[String]) -> About {
     let Ok(broker) = caller.broker(target) else { return caller.about_broker(target) };
     let known = named.iter().filter_map(|text| revocable(&caller.state, broker.id, text).ok());
     known.fold(caller.about_broker(target), |about, revoked| match revoked {
-        Revoked::Credential(id) | Revoked::Older(id) => about.with(id),
+        Revoked::Credential(id) => about.with(id),
         Revoked::Client(client) => about.with(format!("client {client}")),
     })
 }

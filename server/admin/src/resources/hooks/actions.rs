@@ -2,7 +2,7 @@
 
 use rookery_base::ids::{BrokerId, LogIndex};
 use rookery_delivery::hooks::Callee;
-use rookery_metadata::{CommandBody, HookRules, Level, RulesChange, SecretHeaders, State};
+use rookery_metadata::{CommandBody, HookRules, RulesChange, SecretHeaders};
 use rookery_proto::admin;
 
 use crate::api::audit::About;
@@ -60,7 +60,7 @@ pub fn checked_headers(
         (Some(Some(_)), None) => Err(ApiError::invalid("headers are for the on-publish hook, and the broker has none")),
         (None, None) => Ok(kept.map(|_| None)),
         (None, Some(url)) => {
-            headers_after_move(caller, kept, old.and_then(|it| it.on_publish.as_deref()).unwrap_or_default(), url)
+            headers_after_move(kept, old.and_then(|it| it.on_publish.as_deref()).unwrap_or_default(), url)
         }
         (change, _) => Ok(change),
     }
@@ -93,11 +93,7 @@ impl HookChange {
     }
 
     /// Refuses rules that the cluster would refuse. To be asked before anything is written.
-    pub fn check(&self, state: &State) -> ApiResult<()> {
-        if *self != Self::default() && state.level() < Level::HOOKS_AND_LOGINS {
-            let why = "a hook can have rules only when every node of the cluster runs this release";
-            return Err(ApiError::precondition(why));
-        }
+    pub fn check(&self) -> ApiResult<()> {
         Ok(self.clone().of(HookRules::default()).check()?)
     }
 

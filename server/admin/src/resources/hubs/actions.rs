@@ -5,7 +5,7 @@ use std::sync::Arc;
 use rookery_base::ids::{BrokerId, NamespaceId};
 use rookery_edge::auth::{access_key, generate_key, new_access_key};
 use rookery_hubs::{ask_for_refusals, endpoint, refusals_in};
-use rookery_metadata::{CommandBody, Created, Hub, HubChange, HubHandler, Level, List, Namespace, State, Within};
+use rookery_metadata::{CommandBody, Created, Hub, HubChange, HubHandler, List, Namespace, State, Within};
 use rookery_proto::admin::{self, HubRequest};
 use rookery_shard::worker_api::ClientsAsked;
 use rookery_webpubsub::events::{SYSTEM_EVENTS, handler_url};
@@ -15,7 +15,6 @@ use rookery_webpubsub::token::{Identity, Key, MINUTES, client_path, connection_s
 use rookery_webpubsub::url;
 
 use crate::api::audit::About;
-use crate::api::filters::check_upgraded;
 use crate::api::parse::{self, Target, non_empty};
 use crate::api::{Access, ApiError, ApiResult, Call, Caller, Listed, Writer, broker_by_id, broker_gone, rfc3339};
 use crate::resources::keys::actions::sealing::unreadable;
@@ -114,9 +113,8 @@ pub async fn regenerate_key(call: Call, r: HubRequest) -> ApiResult<admin::Hub> 
         caller.note_broker(other.broker);
         others.push((other.broker, new_access_key(&sealer, other.broker, Some(text.clone()), rng)));
     }
-    // A leaked key must also end during an upgrade. The named hub comes last, so that a retry still finds the others.
-    let at_once = if caller.state.level() >= Level::SHARED_HUB_KEYS { KEYS_AT_ONCE } else { 0 };
-    for (broker, key) in others.split_off(at_once.min(others.len())) {
+    // The named hub comes last, so that a retry still finds the others.
+    for (broker, key) in others.split_off(KEYS_AT_ONCE.min(others.len())) {
         let change = HubChange::ReplaceKey { broker, secondary, key, others: Vec::new() };
         caller.write_more(Some(&broker.to_string()), CommandBody::Hub(change)).await?;
     }
@@ -139,11 +137,6 @@ pub async fn set_handler(call: Call, r: admin::HubHandlerRequest) -> ApiResult<a
     let (handler, target) = (handler(r.handler.unwrap_or_default())?, HubRef::parse(&r.namespace, &r.hub)?);
     let about = |it: &Caller| target.about(it).setting("name", Some(&handler.name));
     let caller = call.change(Access::USER, "set event handler", &r.request_id, about).await?;
-    if handler.user_events.iter().any(|name| name != "*" && !is_event(name))
-        || handler.system_events.iter().any(|name| name == "joined" || name == "left")
-    {
-        check_upgraded(&caller.state, "a handler with patterns or group events")?;
-    }
     caller.check_url("url", &handler_url(&handler.url, &target.name, "validate"))?;
     let broker = target.find(&caller)?.broker;
     write(&caller, broker, HubChange::SetHandler { broker, handler }, false).await

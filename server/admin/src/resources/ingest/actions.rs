@@ -12,7 +12,7 @@ use rookery_base::ids::{IngestId, NodeId};
 use rookery_ingest::view::View;
 use rookery_metadata::{
     BucketAccess, CommandBody, Destination, Ingest, IngestChange, IngestPatch, IngestSettings, IngestView, KeyScope,
-    Level, Name, Outputs, ViewVersion,
+    Name, Outputs, ViewVersion,
 };
 use rookery_proto::ingest::{self, ChangeIngestRequest, IngestRequest};
 
@@ -107,22 +107,11 @@ pub async fn set_view(call: Call, r: IngestRequest) -> ApiResult<ingest::Ingest>
     let parsed = View::parse(&r.subject).map_err(|bad| ApiError::invalid(bad.to_string()))?;
     let (target, View { name, version, digest, .. }) = (IngestRef::parse(&r)?, &parsed);
     let caller = target.change(call, "set view", &format!(" view={name} version={version}")).await?;
-    if parsed.has_new_syntax {
-        needs_level(&caller, Level::RICHER_VIEWS, "the syntax of this view works")?;
-    }
     let version = ViewVersion { name: name.clone(), number: *version, digest: *digest };
     let view = IngestView { version, text: r.subject };
     let mut ingest = target.apply(&caller, IngestChange::SetView { id: target.find(&caller)?.id, view }).await?;
     ingest.views.iter_mut().filter(|it| it.name == *name).for_each(|it| it.warnings = parsed.warnings());
     Ok(ingest)
-}
-
-/// Refuses what needs `level`, until the cluster has it. `what` begins the error.
-fn needs_level(caller: &Caller, level: Level, what: &str) -> ApiResult<()> {
-    if caller.state.level() < level {
-        return Err(ApiError::precondition(format!("{what} only when every node of the cluster runs this release")));
-    }
-    Ok(())
 }
 
 pub async fn remove_view(call: Call, r: IngestRequest) -> ApiResult<ingest::Ingest> {

@@ -1,11 +1,11 @@
 //! Actions on where the clients of a broker can log in besides the cluster.
 
-use rookery_edge::auth::{algorithm_name, keys_for_level, login_keys};
+use rookery_edge::auth::{algorithm_name, login_keys};
 use rookery_edge::logins::fetch::fetch_keys;
 use rookery_metadata::{CommandBody, LoginFrom, LoginRules, RulesChange, TokenRules};
 use rookery_proto::admin;
 
-use crate::api::filters::{check_rights, check_upgraded, check_variables};
+use crate::api::filters::check_rights;
 use crate::api::headers::{header_names, headers_change};
 use crate::api::parse::BrokerRef;
 use crate::api::{Access, ApiError, ApiResult, Call, Caller, broker_gone};
@@ -52,10 +52,6 @@ async fn replace(
     let caller = call.change(Access::USER, "set login", id, |it| it.about_broker(target).with(details)).await?;
     let broker = caller.broker(target)?.id;
     if let Some(rules) = &mut rules {
-        check_variables(&caller.state, rules.publish.iter().chain(&rules.subscribe))?;
-        if rules.any_client_id {
-            check_upgraded(&caller.state, "any_client_id")?;
-        }
         rules.headers = headers_change(&caller, broker, headers)?.flatten();
         complete(&caller, rules).await?;
     }
@@ -74,7 +70,6 @@ async fn complete(caller: &Caller, rules: &mut LoginRules) -> ApiResult<()> {
         let fetched = fetch_keys(&caller.outbound, url).await;
         rules.keys = fetched.map_err(|why| ApiError::invalid(format!("keys_url: {why}")))?;
     }
-    rules.keys = keys_for_level(std::mem::take(&mut rules.keys), caller.state.level());
     if rules.keys.is_empty() {
         return Err(ApiError::invalid(NO_KEY).in_field(if rules.url.is_some() { "keys_url" } else { "keys" }));
     }

@@ -103,7 +103,7 @@ async fn change(
     patch.url.iter().try_for_each(|url| caller.check_url("url", url))?;
     patch.headers = headers_change(&caller, broker, headers)?;
     if let (Some(url), None, Ok(old)) = (&patch.url, &patch.headers, caller.state.find_push(broker, &name)) {
-        patch.headers = headers_after_move(&caller, old.target.headers.as_ref(), &old.target.url, url)?;
+        patch.headers = headers_after_move(old.target.headers.as_ref(), &old.target.url, url)?;
     }
     let change = PushChange::Update { broker, name: name.clone(), patch };
     shown(&caller.apply(|| Ok(CommandBody::Push(change))).await?, broker, &name).await

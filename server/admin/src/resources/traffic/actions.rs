@@ -8,7 +8,7 @@ use rookery_proto::admin;
 use rookery_shard::worker_api::{ClientsAsked, Counters, Flow, SAMPLERS_OF_BROKER, SampleWanted, Totals, TrafficAsked};
 
 use super::history::INTERVAL_S;
-use crate::api::filters::{check_plain, check_upgraded};
+use crate::api::filters::check_plain;
 use crate::api::parse::{BrokerRef, non_empty};
 use crate::api::{Access, ApiError, ApiErrorKind, ApiResult, Call, Caller, broker_by_id};
 use crate::resources::clients::actions::Owners;
@@ -16,7 +16,6 @@ use crate::resources::clients::actions::Owners;
 pub async fn counters(call: Call, r: admin::CountersRequest) -> ApiResult<admin::CountersReply> {
     let owners = Owners::parse(&r.namespace, &r.broker)?;
     let caller = call.read(Access::VIEWER).await?;
-    check_upgraded(&caller.state, "counting traffic")?;
     let (found, absent) =
         caller.ask_nodes(ClientsAsked::Traffic(TrafficAsked::Counters(owners.brokers(&caller)?))).await;
     let rows = found.traffic.counters.into_iter().filter_map(|((broker, node), counters)| {
@@ -45,7 +44,6 @@ pub async fn sample(call: Call, r: admin::SampleRequest) -> ApiResult<admin::Sam
     let running = non_empty(r.sampler).map(|text| text.parse()).transpose();
     let running = running.map_err(|_| ApiError::invalid("sampler must be that of an answer"))?;
     let caller = call.read(Access::VIEWER).await?;
-    check_upgraded(&caller.state, "sampling traffic")?;
     let sampler = running.unwrap_or_else(|| caller.rng.u64());
     let wanted =
         SampleWanted { sampler, broker: caller.broker(&target)?.id, filter, starts: running.is_none(), stops: r.stop };

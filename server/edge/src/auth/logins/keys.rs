@@ -8,7 +8,7 @@ use ring::signature::{
     ECDSA_P256_SHA256_FIXED, ECDSA_P384_SHA384_FIXED, ED25519, RSA_PKCS1_2048_8192_SHA256, RSA_PSS_2048_8192_SHA256,
     RsaPublicKeyComponents, UnparsedPublicKey,
 };
-use rookery_metadata::{Level, LoginAlgorithm, LoginKey, MAX_LOGIN_KEYS};
+use rookery_metadata::{LoginAlgorithm, LoginKey, MAX_LOGIN_KEYS};
 use serde_json::Value;
 
 /// Length of the modulus of an RSA key, bytes: 2048 to 4096 bits. With larger numbers, a check takes too long.
@@ -49,17 +49,6 @@ pub fn login_keys(set: &str) -> Result<Vec<LoginKey>, String> {
         ..=MAX_LOGIN_KEYS => Ok(keys),
         many => Err(format!("it has {many} keys, and at most {MAX_LOGIN_KEYS} are possible")),
     }
-}
-
-/// The keys that all nodes of a cluster at this level can store. One of another kind would hold back the whole set.
-pub fn keys_for_level(keys: Vec<LoginKey>, level: Level) -> Vec<LoginKey> {
-    let known = |key: LoginKey| match key.algorithm {
-        _ if level >= Level::MORE_LOGIN_ALGORITHMS => Some(key),
-        LoginAlgorithm::EdDsa | LoginAlgorithm::Es256 | LoginAlgorithm::Rs256 => Some(key),
-        LoginAlgorithm::Rsa => Some(LoginKey { algorithm: LoginAlgorithm::Rs256, ..key }),
-        LoginAlgorithm::Es384 | LoginAlgorithm::Ps256 => None,
-    };
-    keys.into_iter().filter_map(known).collect()
 }
 
 /// `None` if the key is for another purpose or algorithm.

@@ -76,7 +76,7 @@ fn rules(keys: &str) -> TokenRules {
 
 impl World {
     fn set_login(&mut self, from: LoginFrom) {
-        self.apply(CommandBody::RaiseLevel { to: Level::HOOKS_AND_LOGINS });
+        self.apply(CommandBody::RaiseLevel { to: Level::LATEST });
         let (publish, subscribe) = (vec!["up/${clientid}".to_owned()], vec!["down/#".to_owned()]);
         let rules = Some(LoginRules { from, publish, subscribe, any_client_id: false, headers: None });
         self.apply(CommandBody::Rules(RulesChange::SetLogin { broker: A, rules }));
@@ -386,9 +386,6 @@ fn an_rsa_key_verifies_ps256_unless_it_is_for_something_else() {
         assert_eq!(world.check_token("", PSS_TOKEN).is_ok(), is_good, "{more}");
     }
     assert_eq!(login_keys(&set(r#", "key_ops": ["encrypt"]"#)), Ok(Vec::new()));
-    let with_old_nodes = |more| keys_for_level(login_keys(&set(more)).unwrap(), Level::INGESTS_AND_HUBS);
-    assert_eq!(with_old_nodes(""), login_keys(&set(r#", "alg": "RS256""#)).unwrap());
-    assert_eq!(with_old_nodes(r#", "alg": "PS256""#), []);
 }
 
 #[test]

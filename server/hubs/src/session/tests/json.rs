@@ -178,12 +178,12 @@ fn a_connection_moves_only_when_no_outcome_is_open() {
     let keeps_session = Out::Worker(Packet::Disconnect(Disconnect::new(ReasonCode::NORMAL_DISCONNECTION)));
     assert_eq!(out, [keeps_session, say(json::ack(1, Ok(())))]);
 
-    let Some(Exit::Moved(unacknowledged, done)) = exit else { panic!("{exit:?}") };
+    let Some(Exit::Moved(done)) = exit else { panic!("{exit:?}") };
     assert!(done.has(1));
-    let (terms, again) = (("c".into(), reliable(), Encoding::Json, Arc::default()), delivered(None, Some(1)));
-    let (_, out) = test.driver.step(|step| JsonSession::start(step, terms, Some((unacknowledged, done))));
+    let terms = ("c".into(), reliable(), Encoding::Json, Arc::default());
+    let (_, out) = test.driver.step(|step| JsonSession::start(step, terms, Some(done)));
     let greeting = say(json::connected("c", Some("ann"), Some("token")));
-    assert_eq!(out, [Out::Do(Effect::Keep(again.len())), greeting, say(again)]);
+    assert_eq!(out, [Out::Do(Effect::Keep(0)), greeting]);
 }
 
 #[test]

@@ -50,7 +50,7 @@ fn ten_million_messages() {
     let (other, most) = (open("other"), Pages { messages: 4096, bytes: 1 << 20, steps: 16_384 });
     for changes in [0..0, count..count + 1, count + 1..count + 1001] {
         publish(&one, changes);
-        let (_, cost) = pull(&other, &one, true, most);
+        let (_, cost) = pull(&other, &one, most);
         work(&other);
         report(&format!("copy to a second store, {cost:?}"));
     }

@@ -68,7 +68,7 @@ fn faults_during_rewrites_and_indexing_lose_nothing_that_was_acknowledged() {
 }
 
 #[test]
-fn comparisons_by_ranges_and_by_buckets_end_with_the_latest_messages() {
+fn comparisons_end_with_the_latest_messages() {
     for seed in 0..30 {
         let (mut roll, [all, stores @ ..]) = (dice(seed), [(); 4].map(|()| open(&MemDisk::new(seed))));
         for time in 0..roll(150) {
@@ -79,7 +79,7 @@ fn comparisons_by_ranges_and_by_buckets_end_with_the_latest_messages() {
         let most =
             Pages { messages: 1 + roll(9) as usize, bytes: 1 + roll(999) as usize, steps: 1 + roll(40) as usize };
         for (into, from) in [(0, 1), (0, 2), (1, 0), (1, 2), (2, 0), (2, 1)].repeat(2) {
-            pull(&stores[into], &stores[from], seed % 3 > 0, most);
+            pull(&stores[into], &stores[from], most);
         }
         assert!(stores.iter().all(|store| messages(store) == messages(&all)), "seed {seed}");
     }

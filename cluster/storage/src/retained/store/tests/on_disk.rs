@@ -143,7 +143,7 @@ fn subscribers_wait_until_a_damaged_message_is_copied_from_a_peer() {
     assert!(first.delayed && first.found.len() == 7 && !store.sound() && store.awaits_repair());
     store.copy(&[write("t/0007", 1, Some("older"))]);
     assert!(page(&store, "t/0007", None, 1).delayed);
-    assert_eq!(pull(&store, &peer, true, ALL).1.records, 1);
+    assert_eq!(pull(&store, &peer, ALL).1.records, 1);
     assert!(page(&store, "#", first.next, 99).found.into_iter().map(|found| found.message).eq((7..20).map(text)));
     store.tick(Some(Moment(Duration::from_secs(1))));
     store.caught_up();
@@ -211,16 +211,16 @@ fn an_expired_message_is_copied_as_a_tombstone() {
 #[test]
 fn a_comparison_costs_what_differs() {
     let ((one, watch), other) = (open_watched(&filled(3000), config(&Arc::default())), open(&MemDisk::new(1)));
-    let (_, all) = pull(&other, &one, true, Pages { messages: 500, ..ALL });
+    let (_, all) = pull(&other, &one, Pages { messages: 500, ..ALL });
     assert!(all.records == 3000 && all.requests == 7 && all.sums < 20, "{all:?}");
-    assert_eq!(pull(&other, &one, true, ALL).1.requests, 1);
+    assert_eq!(pull(&other, &one, ALL).1.requests, 1);
     one.copy(&[write("t/0100", 5000, None), write("t/1500", 5000, Some("new")), write("t/2000/x", 5000, Some("new"))]);
     other.copy(&[write("t/2900", 5000, None)]);
     work(&one);
     watch.bytes();
-    let (copied, cost) = pull(&other, &one, true, ALL);
+    let (copied, cost) = pull(&other, &one, ALL);
     assert!(cost.records == 4 && cost.requests <= 5 && cost.sums < 150 && watch.bytes().0 < 1000, "{cost:?}");
     assert!(!copied.effect.agrees, "the peer still has a deleted message");
-    pull(&one, &other, true, ALL);
+    pull(&one, &other, ALL);
     assert_eq!((one.digests_of(B), one.totals().messages), (other.digests_of(B), 2999));
 }

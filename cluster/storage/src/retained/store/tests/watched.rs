@@ -100,9 +100,8 @@ pub struct Cost {
 }
 
 /// Copies what `into` lacks, as the driver of forwarding does.
-pub fn pull(into: &Store, from: &Store, by_ranges: bool, most: Pages) -> (Copied, Cost) {
+pub fn pull(into: &Store, from: &Store, most: Pages) -> (Copied, Cost) {
     let ((mut comparison, mut ask), mut cost) = (Comparison::begin(), Cost::default());
-    comparison.use_ranges(by_ranges);
     loop {
         cost.requests += 1;
         let mut copy = |broker, records: Vec<(String, Record)>| {
@@ -120,10 +119,6 @@ pub fn pull(into: &Store, from: &Store, by_ranges: bool, most: Pages) -> (Copied
                 let (records, answers) = from.answer(broker, &ranges, most).unwrap();
                 cost.sums += ranges.len() + answers.iter().map(Vec::len).sum::<usize>();
                 comparison.on_ranges(copy(broker, records), from.sound(), &answers, |it| into.sum(broker, it)).unwrap()
-            }
-            Ask::Records { broker, buckets, after } => {
-                let (records, last) = from.records(broker, buckets, after.as_deref(), most).unwrap();
-                comparison.on_records(copy(broker, records), last)
             }
         };
         match next {

@@ -9,7 +9,6 @@ use rookery_base::limits::{
 use rookery_base::units::{size, whole_seconds};
 use rookery_metadata::{BrokerLimits, LimitEntry, MAX_CLIENT_ID_BYTES, MIN_PACKET_BYTES, Preset, Scope};
 
-use crate::api::filters::check_upgraded;
 use crate::api::{ApiError, ApiResult, Caller};
 
 /// Limits by name, in the order in which they are set.
@@ -110,9 +109,6 @@ pub fn check_large(caller: &Caller, limits: &Limits) -> ApiResult<()> {
         };
         if caller.own_scope != Scope::All || caller.grant.namespace.is_some() {
             return Err(ApiError::forbidden(format!("{what} needs an API token that covers the whole cluster")));
-        }
-        if allows_large_packets {
-            check_upgraded(&caller.state, what)?;
         }
     }
     Ok(())

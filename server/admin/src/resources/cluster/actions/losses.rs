@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use rookery_base::ids::{CellId, GroupId, NodeId};
 use rookery_base::limits::MOST_SHARD_REPLICAS;
-use rookery_metadata::{Lease, Level};
+use rookery_metadata::Lease;
 
 use crate::api::health::{Seen, listed, numbered};
 
@@ -43,7 +43,7 @@ impl Seen<'_> {
                 numbered("group", &even)
             ));
         }
-        let is_unchosen = self.state.replication().replicas.is_none() && self.state.level() >= Level::MAINTENANCE;
+        let is_unchosen = self.state.replication().replicas.is_none();
         if is_unchosen && self.state.live_set().len() >= MOST_SHARD_REPLICAS {
             warnings.push(
                 "shards have three replicas, so the cluster does not bear two failures: choose with \

@@ -2,15 +2,14 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use rookery_base::ids::NodeId;
 use rookery_base::limits::LEASE;
-use rookery_metadata::{CommandBody, Lease, Level, Maintenance, Undelivered};
+use rookery_metadata::{CommandBody, Lease, Maintenance, Undelivered};
 use rookery_proto::admin;
 use tokio::time::{sleep, timeout};
 
 use super::{OPERATOR, REMOVAL, backlog, node_is_named};
-use crate::api::{ApiError, ApiErrorKind, ApiResult, Call, Caller};
+use crate::api::{ApiError, ApiErrorKind, ApiResult, Call, Caller, migrate};
 
 /// Within this time, a node either answers or loses its lease.
 const ANSWER_OR_EXPIRY: Duration = LEASE.saturating_mul(2);
@@ -20,7 +19,8 @@ const ASK_AGAIN: Duration = Duration::from_millis(100);
 pub async fn remove_node(call: Call, r: admin::RemoveNodeRequest) -> ApiResult<admin::RemoveNodeReply> {
     node_is_named(&r.node)?;
     let time_is_up = sleep(REMOVAL);
-    let caller = call.change(OPERATOR, "remove node", &r.request_id, |it| it.about().subject(&r.node)).await?;
+    let caller =
+        call.change(OPERATOR.in_migration(), "remove node", &r.request_id, |it| it.about().subject(&r.node)).await?;
     let plan = async { plan(&caller, caller.node(&r.node)?).await }.await;
     let warning = plan.as_ref().ok().and_then(|(_, warning)| warning.clone());
     let (index, _) = caller.write(|| plan.map(|(command, _)| command)).await?;
@@ -57,22 +57,10 @@ async fn plan(caller: &Caller, node: NodeId) -> ApiResult<(CommandBody, Option<S
     if !has_ingests && backlog.as_ref().is_some_and(Vec::is_empty) {
         return Ok((at_once, None));
     }
-    if view.level() >= Level::MAINTENANCE {
-        return Ok((CommandBody::Maintenance(Maintenance::LeaveAfterDelivery(node)), None));
+    if let Err(why) = migrate::is_finished(&view) {
+        return Err(ApiError::precondition(format!("node {name} runs, so it cannot be removed now: {why}")));
     }
-    let cannot_wait = "a removal cannot wait for ingests until all nodes are upgraded";
-    if let Some(backlog) = backlog.filter(|it| !it.is_empty() && !view.is_leaving(node)) {
-        let message = format!(
-            "node {name} was not removed, because {cannot_wait}: {}. Send its clients to other nodes and try again, or \
-             finish the upgrade",
-            backlog::in_words(&view, &backlog).join("; ")
-        );
-        return Err(ApiError::new(ApiErrorKind::Precondition, message));
-    }
-    let warning = format!(
-        "{cannot_wait}: keep the data folder of node {name} if its folder `ingest` has files named *.open or *.sealed-*"
-    );
-    Ok((at_once, Some(warning)))
+    Ok((CommandBody::Maintenance(Maintenance::LeaveAfterDelivery(node)), None))
 }
 
 /// Asks until the node answers. `None` once it has no lease.
@@ -83,9 +71,6 @@ async fn backlog_while_live(caller: &Caller, node: NodeId) -> Option<Vec<Undeliv
             if let Some(backlog) = caller.cluster.backlog(node).await {
                 return backlog;
             }
-            if let Some(backlog) = backlog_of_earlier_release(caller, node).await {
-                return backlog;
-            }
             sleep(ASK_AGAIN).await;
         }
     };
@@ -94,28 +79,6 @@ async fn backlog_while_live(caller: &Caller, node: NodeId) -> Option<Vec<Undeliv
         () = async { _ = views.wait_for(|view| !view.live_set().contains_key(&node)).await } => None,
         backlog = answer => Some(backlog),
     }
-}
-
-/// A node of 0.1.0 tells only of ingests that it is asked about, and not whose copies it has.
-async fn backlog_of_earlier_release(caller: &Caller, node: NodeId) -> Option<Vec<Undelivered>> {
-    let port = caller.cluster.ingests().filter(|_| caller.state.level() < Level::MAINTENANCE)?;
-    let down = caller.state.nodes().find(|it| it.lease == Lease::Expired).map(|it| it.id);
-    let ingests = Vec::from_iter(caller.state.ingests().map(|it| it.id));
-    let answers = join_all(ingests.iter().map(|ingest| port.progress(node, *ingest))).await;
-    let mut backlog = Vec::new();
-    for (ingest, progress) in ingests.into_iter().zip(answers) {
-        let progress = progress?;
-        let error = Some(progress.error).filter(|error| !error.is_empty());
-        backlog.push(Undelivered { ingest, bytes: progress.backlog_bytes, copies_of: None, error });
-        backlog.extend(down.map(|_| Undelivered {
-            ingest,
-            bytes: progress.copied_bytes,
-            copies_of: down,
-            error: None,
-        }));
-    }
-    backlog.retain(|it| it.bytes > 0);
-    Some(backlog)
 }
 
 /// What an unfinished removal waits for, and what the operator can do.

@@ -6,12 +6,11 @@ use rookery_base::ids::{BrokerId, LogIndex};
 use rookery_edge::auth::new_authority;
 use rookery_edge::revocation_lists::{changes, read_lists};
 use rookery_metadata::{
-    AuthType, ClientAuthPatch, ClientAuthority, ClientIdIn, CommandBody, Level, RevocationList, State, TrustCommand,
+    AuthType, ClientAuthPatch, ClientAuthority, ClientIdIn, CommandBody, RevocationList, State, TrustCommand,
 };
 use rookery_net::pki::check_authorities;
 
 use crate::api::audit::About;
-use crate::api::filters::check_upgraded;
 use crate::api::parse::{name_of, word};
 use crate::api::{ApiError, ApiResult, Caller, Writer, broker_by_id};
 
@@ -80,22 +79,6 @@ impl AuthChange {
             .setting("auth_type", self.auth_type.map(|wanted| name_of(wanted, AUTH_TYPES)))
             .setting("client_id_from", self.client_id.map(|part| name_of(part, CLIENT_ID_FROM)))
             .secret("client_ca", self.authority.is_some())
-    }
-
-    /// Refuses the change if a node would not respect it. To be asked before anything is written.
-    pub fn check(&self, state: &State) -> ApiResult<()> {
-        if self.auth_type == Some(AuthType::Either) {
-            check_upgraded(state, "MTLS_OR_TOKEN")?;
-        }
-        if matches!(&self.authority, Some(NewAuthority::Uploaded(_, lists)) if !lists.is_empty()) {
-            check_upgraded(state, "a revocation list")?;
-        }
-        if *self == Self::default() || state.level() >= Level::ACCESS_CONTROL {
-            return Ok(());
-        }
-        Err(ApiError::precondition(
-            "clients can have certificates only when every node of the cluster runs this release",
-        ))
     }
 
     /// Makes the change, after the broker's other settings were changed at `index`. The action waits until every node

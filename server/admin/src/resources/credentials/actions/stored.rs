@@ -27,7 +27,7 @@ pub(super) async fn issue_passwords(
         Clients::Generate(number) => it.about_broker(target).setting("number", Some(number)),
     };
     let caller = call.change(Access::USER, super::ISSUE_PASSWORDS, request_id, about).await?;
-    super::check_order(&caller.state, &order)?;
+    super::check_order(&order)?;
     let (broker, count, seed) = (caller.broker(target)?.id, order.clients.count(), caller.seed().await?);
     let (now, rng) = (caller.clock.wall(), caller.rng.as_ref());
     let command = || Ok(CommandBody::Stored(new_passwords(&caller.state, broker, order, &seed, now, rng)?));

@@ -7,10 +7,9 @@ use rookery_base::ids::{BrokerId, IngestId};
 use rookery_edge::auth::bucket_purpose;
 use rookery_edge::outbound::is_same_origin;
 use rookery_ingest::store::endpoint;
-use rookery_metadata::{Bucket, BucketAccess, Destination, Level, Name};
+use rookery_metadata::{Bucket, BucketAccess, Destination, Name};
 use rookery_proto::ingest;
 
-use super::needs_level;
 use crate::api::{ApiError, ApiErrorKind, ApiResult, Caller, broker_by_id};
 
 /// Longest prefix, bytes. With the longest names of a view and a partition, a key still has at most 1,024.
@@ -55,9 +54,6 @@ pub fn destination(caller: &Caller, id: IngestId, fields: &ingest::Destination) 
         (None, Some(old)) if old.name == name && old.prefix == prefix => old.endpoint.clone(),
         (None, old) => old.and_then(store_of),
     };
-    if endpoint.as_deref().is_some_and(endpoint::has_bucket_in_host) {
-        needs_level(caller, Level::BUCKETS_IN_HOSTS, "destination: the bucket can be in the host name")?;
-    }
     let url = endpoint.as_ref().map(|url| endpoint::filled(url, name));
     if url.as_ref().is_some_and(|url| !is_endpoint(url)) {
         return Err(invalid("an endpoint is a URL such as https://s3.example.com or https://{bucket}.s3.example.com"));

@@ -4,10 +4,10 @@ use rookery_base::clock::UnixMillis;
 use rookery_base::ids::NodeId;
 use rookery_ingest::log::rebuild::{LISTING, is_running};
 use rookery_ingest::view::parse_time;
-use rookery_metadata::{Destination, KeyScope, Level};
+use rookery_metadata::{Destination, KeyScope};
 use rookery_proto::ingest::{NodeProgress, Rebuild, RebuildOrder, RebuildViewRequest};
 
-use super::{IngestRef, needs_level, progress_of_nodes};
+use super::{IngestRef, progress_of_nodes};
 use crate::api::{Access, ApiError, ApiErrorKind, ApiResult, Call, Caller};
 
 pub async fn rebuild_view(call: Call, r: RebuildViewRequest) -> ApiResult<Rebuild> {
@@ -19,7 +19,6 @@ pub async fn rebuild_view(call: Call, r: RebuildViewRequest) -> ApiResult<Rebuil
     let (record, (since_ms, until_ms)) = (target.find(&caller)?, span(&r, caller.clock.wall())?);
     let version = record.views.iter().find(|it| it.version.name == view).map(|it| it.version.number);
     let version = version.ok_or_else(|| ApiError::not_found(format!("the ingest has no view {view:?}")))?;
-    needs_level(&caller, Level::RICHER_VIEWS, "the rebuild of a view works")?;
 
     // With a folder, every node reads its own. With a bucket, the first node does all the work. Every rebuild starts
     // at the first node, so that node can refuse a second one.

@@ -6,7 +6,7 @@ use rookery_edge::auth::{
     seal_headers, unseal_headers,
 };
 use rookery_metadata::{
-    CommandBody, HubChange, IngestChange, Level, LinkChange, MAX_KEYS_AT_ONCE, RulesChange, SealingKeyId, State,
+    CommandBody, HubChange, IngestChange, LinkChange, MAX_KEYS_AT_ONCE, RulesChange, SealingKeyId, State,
     TrustCommand as Trust,
 };
 use rookery_proto::admin;
@@ -24,10 +24,6 @@ pub async fn change_sealing_key(
     let to = sealer.key_ids().first().copied().ok_or_else(unreadable)?;
     let state = loop {
         let state = caller.service().read().await?;
-        if state.level() < Level::ACCESS_CONTROL {
-            let why = "the key can be changed only when every node of the cluster runs this release";
-            return Err(ApiError::precondition(why));
-        }
         // These come before the keys of hubs, because their command checks that every node has the key.
         let (command, count) = match resealed(&state, sealer, to, rng)? {
             (_, 0) => {
@@ -115,7 +111,7 @@ mod tests {
         };
         let (account, namespace, named) = (AccountId(1), NamespaceId(1), |text: &str| Name::parse(text).unwrap());
         let (name, description) = (named("ns"), String::new());
-        done(&mut state, CommandBody::RaiseLevel { to: Level::ACCESS_CONTROL });
+        done(&mut state, CommandBody::RaiseLevel { to: rookery_base::level::Level::LATEST });
         done(&mut state, CommandBody::CreateAccount { id: account, name: "a".into(), max_namespaces: 1 });
         let max_brokers = BROKERS;
         done(&mut state, CommandBody::CreateNamespace { id: namespace, account, name, description, max_brokers });

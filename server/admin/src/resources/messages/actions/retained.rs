@@ -8,7 +8,7 @@ use rookery_proto::admin;
 use rookery_shard::worker_api::{ClientsAsked, RetainedWanted, SeenRetained, TrafficAsked};
 
 use super::{MAX_MESSAGES, from_packet, tally};
-use crate::api::filters::{check_plain, check_upgraded};
+use crate::api::filters::check_plain;
 use crate::api::parse::{BrokerRef, non_empty};
 use crate::api::{Access, ApiError, ApiErrorKind, ApiResult, Call, Caller, rfc3339};
 
@@ -62,7 +62,6 @@ async fn page(
 ) -> ApiResult<admin::ListRetainedReply> {
     let (state, broker) = (&caller.state, caller.broker(target)?.id);
     check_plain(filter)?;
-    check_upgraded(state, "a list of retained messages")?;
     let cursor = URL_SAFE_NO_PAD.decode(after).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
     if cursor.is_none() && !after.is_empty() {
         return Err(ApiError::invalid("after must be the `next` of an answer"));

@@ -1,4 +1,4 @@
-//! Gives the shards the queues that homes have kept below level 11.
+//! Gives the shards the queues that a node of 0.1.0 has saved.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -36,7 +36,11 @@ impl Claims {
 
     /// Makes the sessions of these shards members of their shared queues. This node must have replicas of the shards.
     pub async fn join_shared_queues(&self, incarnation: Incarnation, shards: Vec<GroupId>) {
-        self.catch_up(shards.clone()).await;
+        for shard in &shards {
+            while self.0.consensus.linearize(*shard).await.is_err() {
+                tokio::time::sleep(ASK_AGAIN).await;
+            }
+        }
         let (sources, by) = (self.0.shards.sources(), Claimant { incarnation, nonce: Nonce(0) });
         let of_shard = |shard: GroupId| sources.read(shard, |state| state.memberships(shard)).unwrap_or_default();
         let all = Vec::from_iter(shards.into_iter().flat_map(of_shard));

@@ -1,18 +1,12 @@
-//! Homes of sessions. While a session has no connection, one worker, its home, queues its messages. When the
-//! incarnation of that worker's node ends, the session is homeless. The shard still knows the subscriptions, but no
-//! messages are queued until another worker becomes the home.
+//! Replays the proposals with which 0.1.0 moved a session's queue from one worker, its home, to another. No node makes
+//! them any more, but the import accepts a saved queue only from the last home.
 
 use std::sync::Arc;
 
-use imbl::OrdMap;
 use rookery_base::ids::SessionId;
 
-use crate::worker_api::{Home, ends_with_its_state};
+use crate::worker_api::Home;
 use crate::{ClaimKey, Outcome, Refusal, ShardState};
-
-/// Sessions without a home, each with its last home, whose disk may still have the queue. Sessions that end if the
-/// queue is lost are left out, because queueing for them would be useless.
-pub type Homeless = OrdMap<ClaimKey, (SessionId, Option<Home>)>;
 
 impl ShardState {
     /// Makes `to` the home of a session that no connection serves, if its home is still `from`. Then the copy that
@@ -29,7 +23,6 @@ impl ShardState {
             return Outcome::Kept { home: session.home() };
         }
         session.home = Some(Box::new(to));
-        self.note_home(key);
         Outcome::Moved { epoch: self.next_epoch() }
     }
 
@@ -43,32 +36,5 @@ impl ShardState {
 
     fn is_served(&self, key: &ClaimKey) -> bool {
         self.records.get(key).is_some_and(|record| !self.has_ended(record.held.claim.by.incarnation))
-    }
-
-    /// Updates whether the client's session is homeless. Call it whenever its home or its connection has changed.
-    pub(crate) fn note_home(&mut self, key: &ClaimKey) {
-        let incarnations = |home: Home| !self.has_ended(home.incarnation);
-        match self.sessions.get(key) {
-            Some(session)
-                if !self.has_queues()
-                    && !self.is_served(key)
-                    && !session.home().is_some_and(incarnations)
-                    && !ends_with_its_state(session.subscriptions.iter().map(|(_, options)| *options)) =>
-            {
-                self.homeless.insert(key.clone(), (session.id, session.home()));
-            }
-            _ => _ = self.homeless.remove(key),
-        }
-    }
-
-    /// Updates which sessions are homeless after incarnations have ended.
-    pub(crate) fn note_all_homes(&mut self) {
-        if self.has_queues() {
-            return;
-        }
-        let lost = |home: Home| self.has_ended(home.incarnation);
-        let lost: Vec<ClaimKey> =
-            self.sessions.iter().filter(|(_, it)| it.home().is_none_or(lost)).map(|(key, _)| key.clone()).collect();
-        lost.iter().for_each(|key| self.note_home(key));
     }
 }

@@ -1,9 +1,7 @@
-//! Sessions that a node keeps on disk while it is stopped. A stopping node writes the sessions that no other node took
-//! over, and reads them at its next start. A file gets its final name once all of it is on disk. It is removed once its
-//! sessions have a home again.
+//! The file `saved-sessions`, in which a stopping node of 0.1.0 saved its queues. The restore of a backup of that release
+//! writes one too. The file gets its final name once all of it is on disk, and is removed once the shards have its queues.
 //!
-//! This module does not know whether a saved session is still up to date. The session's shard decides that
-//! (`sessions::homes`).
+//! This module does not know whether a saved session is still up to date. The session's shard decides that.
 
 mod format;
 
@@ -21,7 +19,7 @@ use self::format::{COUNT, HEADER, Next, PREFIX, header, put, put_end, read, read
 
 const NAME: &str = "saved-sessions";
 
-/// A file that is being written, by several workers at one time.
+/// A file that is being written.
 pub struct Saving {
     disk: SharedDisk,
     data: PathBuf,
@@ -160,7 +158,7 @@ impl Saved {
         Some(bytes)
     }
 
-    /// Removes the file: its sessions have a home again, or are out of date.
+    /// Removes the file: the shards have its sessions.
     ///
     /// # Errors
     /// When the disk refuses. Nothing of the file is used twice all the same.
