@@ -15,9 +15,7 @@ impl Shared {
             ClientsAsked::Receivers { broker, topic } => self.core.borrow_mut().receivers(*broker, topic),
             ClientsAsked::Traffic(asked) => return self.traffic(asked, answer),
             // The node answers these itself.
-            ClientsAsked::Partitions(_) | ClientsAsked::Pushes(_) | ClientsAsked::Links(_) | ClientsAsked::Hub(_) => {
-                ClientsFound::default()
-            }
+            ClientsAsked::Partitions(_) => ClientsFound::default(),
             ClientsAsked::Kick { client, session } => {
                 let ticket = self.ticket();
                 self.kicks.borrow_mut().insert(ticket, answer);

@@ -144,9 +144,11 @@ pub(super) fn incarnation_from_wire(incarnation: Option<wire::Incarnation>) -> R
     Ok(Incarnation { node: NodeId(incarnation.node), number: IncarnationNumber(incarnation.number) })
 }
 
+/// Decodes the ID of a broker.
+///
 /// # Errors
 /// `broker` does not have 16 bytes.
-pub(super) fn broker_from_wire(broker: &[u8]) -> Result<BrokerId, Status> {
+pub fn broker_from_wire(broker: &[u8]) -> Result<BrokerId, Status> {
     let bytes = broker.try_into().map_err(|_| Status::invalid_argument("a broker id is 16 bytes"))?;
     Ok(BrokerId(u128::from_be_bytes(bytes)))
 }

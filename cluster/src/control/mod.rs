@@ -2,7 +2,6 @@
 //! traits in this module. Tests use fakes.
 
 mod census;
-mod clients;
 mod everywhere;
 pub mod fuzz;
 mod grpc;
@@ -12,9 +11,8 @@ mod readiness;
 mod service;
 
 pub use census::subscribers_elsewhere;
-pub use clients::clients_of;
 pub use everywhere::{NotEverywhere, await_everywhere};
-pub use grpc::GrpcControl;
+pub use grpc::{GrpcControl, broker_from_wire};
 pub use metadata::{Begin, NodeMetadata};
 pub use ports::{
     AppliedPort, ClaimsPort, ControlClient, ControlError, MetaPort, Notice, NoticeKind, SharedControl, SharedMeta,

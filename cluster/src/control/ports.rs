@@ -6,8 +6,10 @@ use std::time::Duration;
 use rookery_base::consensus::{BoxFuture, ProposeError};
 use rookery_base::ids::{BrokerId, CellId, Epoch, GroupId, Incarnation, LogIndex, NodeId, SessionId};
 use rookery_base::level::Level;
-use rookery_shard::worker_api::{ClientsAsked, ClientsFound, SessionGrant};
+use rookery_proto::control::{ClientsRequest, ClientsResponse};
+use rookery_shard::worker_api::SessionGrant;
 use rookery_shard::{ClaimKey, Claimant, Refusal, ShardLimits};
+use tonic::Status;
 
 use crate::leases::{Renewal, Verdict};
 
@@ -140,8 +142,8 @@ pub trait ControlClient: Send + Sync + 'static {
 
 /// What this node tells other nodes about itself.
 pub trait StatusPort: Send + Sync + 'static {
-    /// Answers an administrator. `None` if the workers cannot answer now.
-    fn clients(&self, asked: ClientsAsked) -> BoxFuture<'_, Option<ClientsFound>>;
+    /// Passes a query on to its handler.
+    fn clients(&self, request: ClientsRequest) -> BoxFuture<'_, Result<ClientsResponse, Status>>;
     /// The highest level to which the cluster may rise for `incarnation`. `None` if that is not this node's.
     fn ready_for(&self, incarnation: Incarnation) -> Option<Level>;
 }

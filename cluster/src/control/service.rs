@@ -12,7 +12,7 @@ use tonic::{Request, Response, Status};
 
 use super::grpc::{broker_from_wire, incarnation_from_wire, incarnation_to_wire, notices_from_wire, verdict_to_wire};
 use super::ports::until;
-use super::{AppliedPort, ClaimsPort, SharedMeta, StatusPort, SubscribersPort, census, clients};
+use super::{AppliedPort, ClaimsPort, SharedMeta, StatusPort, SubscribersPort, census};
 use crate::leases::Renewal;
 use crate::leases::driver::Lease;
 
@@ -79,9 +79,7 @@ impl Control for ControlService {
 
     async fn clients(&self, request: Request<wire::ClientsRequest>) -> Result<Response<wire::ClientsResponse>, Status> {
         peer(&request)?;
-        let found = self.status.clients(clients::asked_from_wire(request.into_inner())?).await;
-        let found = found.ok_or_else(|| Status::unavailable("the workers cannot answer now; try again"))?;
-        Ok(Response::new(clients::found_to_wire(found)))
+        self.status.clients(request.into_inner()).await.map(Response::new)
     }
 
     async fn ready_level(
@@ -157,7 +155,6 @@ mod tests {
     use rookery_base::consensus::BoxFuture;
     use rookery_base::ids::{BrokerId, Epoch, Incarnation, IncarnationNumber};
     use rookery_base::level::Level;
-    use rookery_shard::worker_api::{ClientsAsked, ClientsFound};
     use tonic::Code;
     use wire::renew_lease_response::Verdict;
 
@@ -167,8 +164,8 @@ mod tests {
     struct Nothing;
 
     impl StatusPort for Nothing {
-        fn clients(&self, _: ClientsAsked) -> BoxFuture<'_, Option<ClientsFound>> {
-            Box::pin(async { None })
+        fn clients(&self, _: wire::ClientsRequest) -> BoxFuture<'_, Result<wire::ClientsResponse, Status>> {
+            Box::pin(async { Err(Status::unavailable("no workers")) })
         }
 
         fn ready_for(&self, _: Incarnation) -> Option<Level> {

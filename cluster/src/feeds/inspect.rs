@@ -147,9 +147,7 @@ impl Feeds {
             ClientsAsked::Partitions(broker) => {
                 ClientsFound { partitions: named::see(config, &replica, Some(*broker)), ..<_>::default() }
             }
-            ClientsAsked::Traffic(_) | ClientsAsked::Pushes(_) | ClientsAsked::Links(_) | ClientsAsked::Hub(_) => {
-                ClientsFound::default()
-            }
+            ClientsAsked::Traffic(_) => ClientsFound::default(),
         };
         let answers_for = |shard: &&GroupId| {
             let status = config.consensus.status(**shard);

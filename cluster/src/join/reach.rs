@@ -12,7 +12,7 @@ use futures_util::{StreamExt, stream};
 use rookery_base::ids::{GroupId, IngestId, NodeId};
 use rookery_metadata::Undelivered;
 use rookery_net::pki::NodeTls;
-use rookery_net::{Datagrams, Listener, Net, PeerChannels, PeerIdentity, Purpose, SharedNet, plain};
+use rookery_net::{Datagrams, Listener, Net, PeerIdentity, SharedNet, plain};
 use rookery_proto::join as proto;
 use rookery_proto::join::reach_client::ReachClient;
 use rookery_proto::join::reach_server::{Reach, ReachServer};
@@ -26,8 +26,6 @@ use super::client::member_at;
 const CALL_BACK: Duration = Duration::from_secs(3);
 /// Time limit for a request to call back, with both connections.
 const ANSWER: Duration = CALL_BACK.saturating_mul(2);
-/// Time limit for a report.
-const REPORT: Duration = Duration::from_secs(2);
 /// Nodes that are asked to call back at a time.
 const ASKED: usize = 16;
 /// Longest datagram that a node sends on request, bytes.
@@ -220,26 +218,25 @@ async fn receive(socket: &dyn Datagrams, missing: &mut BTreeSet<Bytes>) -> io::R
     Ok(())
 }
 
-/// The report of `node`; `None` if it does not answer.
-pub async fn report_of(peers: &dyn PeerChannels, node: NodeId) -> Option<Report> {
-    let mut client = ReachClient::new(peers.channel(node, Purpose::Control)?);
-    let reply = timeout(REPORT, client.report(proto::ReportRequest {})).await.ok()?.ok()?.into_inner();
-    let link = |proto::BrokenLink { to, address, failure, relay }| {
-        let fault = match relay {
-            0 if failure.is_empty() => Fault::Udp,
-            0 => Fault::Tcp(failure),
-            relay => Fault::Relayed(NodeId(relay)),
+impl From<proto::ReportReply> for Report {
+    fn from(reply: proto::ReportReply) -> Self {
+        let link = |proto::BrokenLink { to, address, failure, relay }| {
+            let fault = match relay {
+                0 if failure.is_empty() => Fault::Udp,
+                0 => Fault::Tcp(failure),
+                relay => Fault::Relayed(NodeId(relay)),
+            };
+            BrokenLink { to: NodeId(to), address, fault }
         };
-        BrokenLink { to: NodeId(to), address, fault }
-    };
-    let unserved = reply.unserved.into_iter().map(GroupId).collect();
-    Some(Report {
-        links: reply.links.into_iter().map(link).collect(),
-        unserved,
-        disk_hangs: reply.disk_hangs,
-        ports_closed: reply.ports_closed,
-        remaining: reply.remaining.map(Into::into),
-    })
+        let unserved = reply.unserved.into_iter().map(GroupId).collect();
+        Self {
+            links: reply.links.into_iter().map(link).collect(),
+            unserved,
+            disk_hangs: reply.disk_hangs,
+            ports_closed: reply.ports_closed,
+            remaining: reply.remaining.map(Into::into),
+        }
+    }
 }
 
 /// Answers other nodes.

@@ -17,12 +17,17 @@ use rookery_edge::local::testing::Fake;
 use rookery_metadata::handle::machine;
 use rookery_metadata::{AdminProtocol, CommandBody, Level, Metadata, MetadataMachine, NodeCard, Scope, State};
 use rookery_net::membership::Member;
+use rookery_net::{PeerChannels, Purpose};
 use rookery_proto::admin::brokers_client::BrokersClient;
 use rookery_proto::admin::cluster_client::ClusterClient;
 use rookery_proto::admin::namespaces_client::NamespacesClient;
 use rookery_proto::admin::tokens_client::TokensClient;
 use rookery_proto::{admin, ingest};
-use rookery_shard::worker_api::{ClientsAsked, ClientsFound};
+use rookery_query::clients::HubCommand;
+use rookery_query::requests::IngestBacklog;
+use rookery_query::status::{IngestStatus, NodeStatus, PushStatus};
+use rookery_query::{Handlers, Queries};
+use rookery_shard::worker_api::ClientsAsked;
 use rustls::ServerConfig;
 use tokio::net::TcpListener;
 use tokio::sync::{oneshot, watch};
@@ -132,7 +137,7 @@ impl Everywhere for Others {
     }
 }
 
-struct OneNode(Metadata);
+struct OneNode;
 
 impl ClusterView for OneNode {
     fn me(&self) -> NodeId {
@@ -160,15 +165,27 @@ impl ClusterView for OneNode {
     fn ingests(&self) -> Option<&dyn IngestPort> {
         Some(&ingests::Failing)
     }
-    fn clients(&self, _: Vec<NodeId>, asked: ClientsAsked) -> BoxFuture<'_, (ClientsFound, Vec<NodeId>)> {
-        Box::pin(async move {
-            match asked {
-                ClientsAsked::Hub(_) => viewers::refusals(),
-                ClientsAsked::Pushes(broker) => pushes::answer(&self.0.view(), broker),
-                asked => clients::answer(&asked),
-            }
-        })
+}
+
+/// All nodes but the first are silent.
+struct NoPeers;
+
+impl PeerChannels for NoPeers {
+    fn channel(&self, _: NodeId, _: Purpose) -> Option<Channel> {
+        None
     }
+    fn reset(&self, _: NodeId, _: Purpose) {}
+}
+
+fn handlers(metadata: &Metadata) -> Handlers {
+    let mut table = Handlers::default();
+    table.add(&(), async |(), _, NodeStatus| Some(Default::default()));
+    table.add(&(), async |(), _, IngestBacklog| Some(Vec::new()));
+    table.add(&(), async |(), _, _: IngestStatus| Some(ingests::progress()));
+    table.add(&(), async |(), _, _: HubCommand| Some(viewers::refusals()));
+    table.add(&(), async |(), _, asked: ClientsAsked| Some(clients::answer(&asked)));
+    table.add(metadata, async |metadata, _, PushStatus(broker)| Some(pushes::answer(&metadata.view(), broker)));
+    table
 }
 
 struct World {
@@ -183,6 +200,7 @@ struct World {
     stop: oneshot::Sender<()>,
     /// Stops the server when it is dropped.
     server: JoinSet<()>,
+    _handlers: Arc<Handlers>,
 }
 
 impl World {
@@ -215,13 +233,17 @@ impl World {
         }
         let others = Arc::new(Others::default());
         let gate = Fake::new(Settings::default());
+        let handlers = Arc::new(handlers(&metadata));
+        let queries = Queries::new(NodeId(1), metadata.watch(), Arc::new(NoPeers));
+        queries.answer_with(&handlers);
         let tools = Tools {
             messages: gate.local(),
             sealer: Sealer::new([7; 32], &[]),
             clock: Arc::new(SystemClock),
             rng: Arc::new(SystemRng),
             everywhere: others.clone(),
-            cluster: Arc::new(OneNode(metadata.clone())),
+            cluster: Arc::new(OneNode),
+            queries,
             endpoint: BrokerEndpoint {
                 domain: "example.com".into(),
                 mqtts_port: 8883,
@@ -252,7 +274,33 @@ impl World {
         ));
         let channel = endpoint.connect_lazy();
         let token = Self::token_of(&metadata, Scope::All).await;
-        Self { channel, service, token, metadata, others, gate, behind, address, stop, server }
+        Self { channel, service, token, metadata, others, gate, behind, address, stop, server, _handlers: handlers }
+    }
+
+    /// With a broker, and live nodes of these names.
+    async fn with_nodes(names: &[&str]) -> Self {
+        let world = Self::with_broker().await;
+        world.add_nodes(names).await;
+        world
+    }
+
+    async fn add_nodes(&self, names: &[&str]) {
+        for (name, id) in names.iter().zip(1..) {
+            let add = CommandBody::AddNode {
+                name: (*name).into(),
+                key_hash: [id; 32],
+                join_token: None,
+                voter_eligible: true,
+            };
+            let register = CommandBody::RegisterIncarnation {
+                node: NodeId(id.into()),
+                incarnation: IncarnationNumber(1),
+                card: NodeCard::default(),
+            };
+            for body in [add, register] {
+                self.metadata.propose(body).await.unwrap().1.into_result().unwrap();
+            }
+        }
     }
 
     async fn token_of(metadata: &Metadata, scope: Scope) -> String {

@@ -14,6 +14,7 @@ use rookery_edge::auth::Sealer;
 use rookery_edge::outbound::Outbound;
 use rookery_metadata::Metadata;
 use rookery_net::SharedPeers;
+use rookery_query::Queries;
 
 use super::hooks::Activity;
 
@@ -32,6 +33,7 @@ pub struct Context {
     pub budgets: Arc<Budgets>,
     /// Channels to the other nodes.
     pub peers: SharedPeers,
+    pub queries: Queries,
     /// Remembers how the last requests to hooks and event handlers ended.
     pub activity: Arc<Activity>,
     pub consensus: SharedConsensus,

@@ -2,36 +2,25 @@
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rookery_base::consensus::BoxFuture;
-use rookery_base::ids::{Incarnation, NodeId};
+use rookery_base::ids::Incarnation;
 use rookery_base::threads::Threads;
-use rookery_cluster::control::clients_of;
 use rookery_delivery::context::Context;
 use rookery_edge::admission::settings_of;
 use rookery_edge::listeners::Visit;
 use rookery_edge::local::Local;
-use rookery_net::SharedPeers;
-use rookery_shard::worker_api::{ClientsAsked, ClientsFound};
 use rookery_telemetry::Page;
 use tokio::task::JoinSet;
 
-use super::{AskHook, Counter, Hubs, Parts, Peers};
+use super::{AskHook, Counter, Hubs, Parts};
 
 /// The hubs of this node.
 pub struct HubsFeature {
     context: Arc<Context>,
     /// Set while the node serves. The reference is weak because the hubs hold the node's services.
     hubs: Mutex<Weak<Hubs>>,
-}
-
-impl Peers for SharedPeers {
-    fn ask(&self, node: NodeId, order: Bytes, within: Duration) -> BoxFuture<'_, Option<Bytes>> {
-        Box::pin(async move { clients_of(self, node, &ClientsAsked::Hub(order), within).await.ok()?.hub.pop() })
-    }
 }
 
 impl HubsFeature {
@@ -53,7 +42,7 @@ impl HubsFeature {
             settings: settings_of,
             local,
             budgets: context.budgets.clone(),
-            peers: Box::new(context.peers.clone()),
+            queries: context.queries.clone(),
             ask_hook,
             web: context.outbound.clone(),
             activity: context.activity.clone(),
@@ -88,12 +77,11 @@ impl HubsFeature {
     }
 
     /// Carries out an order. A node that does not serve yet has no connections, and reports that.
-    pub async fn answer(&self, order: Bytes) -> Option<ClientsFound> {
-        let report = match self.get() {
-            Some(hubs) => hubs.answer(order).await?,
-            None => super::empty_report(),
-        };
-        Some(ClientsFound { hub: vec![report], ..ClientsFound::default() })
+    pub async fn answer(&self, order: Bytes) -> Option<Bytes> {
+        match self.get() {
+            Some(hubs) => hubs.answer(order).await,
+            None => Some(crate::empty_report()),
+        }
     }
 
     /// See [`Hubs::stop`].

@@ -39,9 +39,8 @@ mod stored;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use rookery_base::clock::SharedClock;
-use rookery_base::consensus::{BoxFuture, SharedConsensus};
+use rookery_base::consensus::SharedConsensus;
 use rookery_base::ids::{BrokerId, ClientId, Incarnation, NodeId};
 use rookery_base::rng::SharedRng;
 use rookery_base::threads::LazyHandle;
@@ -53,6 +52,7 @@ use rookery_delivery::hooks::{Activity, Web};
 use rookery_edge::auth::Sealer;
 use rookery_edge::local::Local;
 use rookery_metadata::{Broker, State};
+use rookery_query::Queries;
 use tokio::sync::watch;
 
 pub use self::admit::endpoint;
@@ -66,12 +66,6 @@ const FAREWELL: Duration = Duration::from_secs(2);
 
 /// Asks an on-publish hook about a message. The verdict comes to the mailbox.
 pub type AskHook = Box<dyn Fn(Arc<Mailbox>, HookMessage) + Send + Sync>;
-
-/// The other nodes.
-pub trait Peers: Send + Sync + 'static {
-    /// Gives `node` an encoded order, and returns its report. `None`: it has not answered in time.
-    fn ask(&self, node: NodeId, order: Bytes, within: Duration) -> BoxFuture<'_, Option<Bytes>>;
-}
 
 /// What hubs need from the rest of the node.
 pub struct Parts {
@@ -92,7 +86,7 @@ pub struct Parts {
     /// The memory of each broker.
     pub budgets: Arc<Budgets>,
     /// The other nodes.
-    pub peers: Box<dyn Peers>,
+    pub queries: Queries,
     /// The on-publish hooks.
     pub ask_hook: AskHook,
     /// Sends requests to event handlers.

@@ -11,6 +11,7 @@ use rookery_base::ids::{BrokerId, ClientId, GroupId, NodeId, SessionId};
 use rookery_base::limits::PUBLISH_TIMEOUT;
 use rookery_base::quota::{Holder, Limits, Permit, Quota};
 use rookery_metadata::State;
+use rookery_query::clients::HubCommand;
 use rookery_webpubsub::profile::{Profile, Scope, Selection};
 use rookery_webpubsub::roles::{MAX_TARGETS, Permission};
 use serde::{Deserialize, Serialize};
@@ -106,7 +107,7 @@ pub(super) struct Report {
     pub connections: Vec<(String, Option<String>)>,
     pub session: Option<SessionState>,
     pub refusals: Vec<Refusal>,
-    /// It travels behind the report, where 0.1.0 neither writes nor reads anything.
+    /// On the wire, it follows the report.
     #[serde(skip)]
     pub shards: Vec<ShardAnswer>,
 }
@@ -260,7 +261,7 @@ impl Hubs {
         let within = if matches!(order, Order::Yield(..)) { HANDOVER } else { REPORT };
         let answered = async {
             let _turn = self.orders.turn(state.holder(broker), bytes.len()).await;
-            Report::decode(&self.parts.peers.ask(node, bytes, within).await?)
+            Report::decode(&self.parts.queries.ask(node, HubCommand { bytes, deadline: within }).await?)
         };
         let (incarnation, mut views) = (state.live_set().get(&node), self.parts.state.clone());
         // An incarnation may be too new for this node's metadata.

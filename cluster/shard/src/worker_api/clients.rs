@@ -3,11 +3,10 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use rookery_base::clock::UnixMillis;
 use rookery_base::ids::{BrokerId, ClientId, Epoch, NodeId};
 
-use super::{SeenLink, SeenPartition, SeenPush, SeenTraffic, Subscription, TraceWanted, TracedStep, TrafficAsked};
+use super::{SeenPartition, SeenTraffic, Subscription, TraceWanted, TracedStep, TrafficAsked};
 
 /// A client, by its broker and its client ID. Lists have this order.
 pub type ClientKey = (BrokerId, ClientId);
@@ -56,15 +55,9 @@ pub enum ClientsAsked {
         /// The topic name.
         topic: Arc<str>,
     },
-    /// How the push subscriptions of a broker go. Only asked if it has some, so every node knows the question.
-    Pushes(BrokerId),
-    /// An encoded order about the clients of a hub. Only asked if there is a hub, so every node knows the question.
-    Hub(Bytes),
-    /// The partitions of the named queues of a broker. Only asked if it has some, so every node knows the question.
+    /// The partitions of the named queues of a broker.
     Partitions(BrokerId),
-    /// The links of a broker. Only asked if it has some.
-    Links(BrokerId),
-    /// A question about messages. Only asked when no node runs 0.1.0.
+    /// A question about messages.
     Traffic(TrafficAsked),
 }
 
@@ -214,14 +207,8 @@ pub struct ClientsFound {
     pub steps: Vec<TracedStep>,
     /// How many steps are missing, because there were too many between two questions.
     pub missed: u64,
-    /// The answer to [`ClientsAsked::Pushes`]. While a subscription moves, two nodes may name it.
-    pub pushes: Vec<SeenPush>,
-    /// The answer to [`ClientsAsked::Hub`]: an encoded report of each node.
-    pub hub: Vec<Bytes>,
     /// The answer to [`ClientsAsked::Partitions`]. While a shard has no leader, several nodes name its partitions.
     pub partitions: Vec<SeenPartition>,
-    /// The answer to [`ClientsAsked::Links`]. While a link moves, two nodes may name it.
-    pub links: Vec<SeenLink>,
     /// The answer to [`ClientsAsked::Traffic`].
     pub traffic: SeenTraffic,
 }
@@ -233,8 +220,10 @@ impl ClientsFound {
     pub fn join(all: Vec<Self>, most: usize, most_ended: usize) -> Self {
         let mut up_to = all.iter().filter_map(|found| found.up_to.as_ref()).min().cloned();
         let (mut clients, mut ended, mut kicked) = (Vec::new(), Vec::new(), Kicked::default());
-        let (mut steps, mut missed, mut pushes, mut hub) = (Vec::new(), 0, Vec::new(), Vec::new());
-        let (mut partitions, mut links, mut traffic) = (Vec::new(), Vec::new(), Vec::new());
+        let mut steps = Vec::new();
+        let mut missed = 0;
+        let mut partitions = Vec::new();
+        let mut traffic = Vec::new();
         for found in all {
             let reached = |client: &SeenClient| up_to.as_ref().is_none_or(|up_to| client.key <= *up_to);
             clients.extend(found.clients.into_iter().filter(reached));
@@ -243,9 +232,6 @@ impl ClientsFound {
             kicked.session = kicked.session.max(found.kicked.session);
             steps.extend(found.steps);
             missed += found.missed;
-            pushes.extend(found.pushes);
-            links.extend(found.links);
-            hub.extend(found.hub);
             traffic.push(found.traffic);
             partitions.extend(found.partitions);
         }
@@ -268,19 +254,7 @@ impl ClientsFound {
         steps.sort_by_key(|step: &TracedStep| step.at);
         missed += steps.len().saturating_sub(STEPS) as u64;
         steps.truncate(STEPS);
-        Self {
-            clients,
-            up_to,
-            ended,
-            kicked,
-            steps,
-            missed,
-            pushes,
-            hub,
-            partitions,
-            links,
-            traffic: SeenTraffic::join(traffic),
-        }
+        Self { clients, up_to, ended, kicked, steps, missed, partitions, traffic: SeenTraffic::join(traffic) }
     }
 }
 

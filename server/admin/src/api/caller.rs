@@ -1,14 +1,15 @@
 //! The sender of a call, and what they may see of the metadata.
 
+use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::Deref;
 use std::sync::Arc;
 
-use futures_util::future::{BoxFuture, join_all};
 use rookery_base::ids::{AccountId, BrokerId, NamespaceId, NodeId};
 use rookery_broker::core::Admitted;
 use rookery_edge::outbound::without_secrets;
 use rookery_metadata::{ApiToken, Broker, Namespace, Role, Scope, State, TokenGrant, Within};
+use rookery_query::Query;
 use rookery_shard::worker_api::{ClientsAsked, ClientsFound};
 
 use super::parse::{BrokerRef, Target};
@@ -150,27 +151,24 @@ impl Caller {
         self.state.node(node).map_or_else(|| node.to_string(), |node| node.name.clone())
     }
 
-    /// What all live nodes say, and the names of those that did not answer.
+    /// What all live nodes say about clients, and the names of those that did not answer.
     pub(crate) async fn ask_nodes(&self, asked: ClientsAsked) -> (ClientsFound, Vec<String>) {
-        let (found, silent) = self.cluster.clients(self.state.live_set().keys().copied().collect(), asked).await;
-        (found, silent.into_iter().map(|node| self.node_name(node)).collect())
+        let (found, silent) = self.queries.clients(self.live_nodes(), asked).await;
+        (found, self.node_names(silent))
     }
 
-    /// The answer of each node, with or without a lease, and the names of those that did not answer.
-    pub(crate) async fn ask_each<'a, T>(
-        &self,
-        ask: impl Fn(NodeId) -> BoxFuture<'a, Option<T>>,
-    ) -> (Vec<(NodeId, T)>, Vec<String>) {
-        let nodes = Vec::from_iter(self.state.nodes().map(|node| node.id));
-        let answers = join_all(nodes.iter().copied().map(ask)).await;
-        let (mut found, mut absent) = (Vec::new(), Vec::new());
-        for (node, answer) in nodes.into_iter().zip(answers) {
-            match answer {
-                Some(answer) => found.push((node, answer)),
-                None => absent.push(self.node_name(node)),
-            }
-        }
-        (found, absent)
+    /// The reply of each node, with or without a lease, and the names of the silent ones.
+    pub(crate) async fn ask_each<Q: Query>(&self, query: Q) -> (BTreeMap<NodeId, Q::Reply>, Vec<String>) {
+        let replies = self.queries.ask_all(self.state.nodes().map(|node| node.id).collect(), query).await;
+        (replies.by_node, self.node_names(replies.silent))
+    }
+
+    pub(crate) fn live_nodes(&self) -> Vec<NodeId> {
+        self.state.live_set().keys().copied().collect()
+    }
+
+    pub(crate) fn node_names(&self, nodes: impl IntoIterator<Item = NodeId>) -> Vec<String> {
+        nodes.into_iter().map(|node| self.node_name(node)).collect()
     }
 
     /// The caller's API token, and its text.

@@ -1,17 +1,12 @@
 //! What actions need from the rest of the node.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
-use rookery_base::consensus::{BoxFuture, GroupStatus, LogEnd};
+use rookery_base::consensus::{BoxFuture, GroupStatus};
 use rookery_base::distance::RoundTrip;
-use rookery_base::ids::{BrokerId, CellId, ClusterId, GroupId, LogIndex, NodeId};
+use rookery_base::ids::{CellId, ClusterId, GroupId, LogIndex, NodeId};
 use rookery_base::topics::NamedQueue;
-use rookery_cluster::join::reach::Report;
 use rookery_delivery::ingest::IngestPort;
-use rookery_metadata::Undelivered;
 use rookery_net::membership::Member;
-use rookery_shard::worker_api::{ClientsAsked, ClientsFound, HookActivity, RefusalsWanted, SeenRefusal, Totals};
 
 /// Waits until a committed change is in force on every live node (P2).
 pub trait Everywhere: Send + Sync + 'static {
@@ -44,34 +39,6 @@ pub trait ClusterView: Send + Sync + 'static {
     fn round_trips(&self) -> Vec<(NodeId, RoundTrip)>;
     /// Problems that clients may notice soon, with what to do.
     fn warnings(&self) -> Vec<String>;
-    /// What this node and each other live node do not reach; `None` for a node that does not answer.
-    fn reports(&self) -> BoxFuture<'_, BTreeMap<NodeId, Option<Report>>> {
-        Box::pin(async { BTreeMap::new() })
-    }
-    /// Where the logs of a node's replicas end; `None` if it does not answer.
-    fn log_ends(&self, _node: NodeId) -> BoxFuture<'_, Option<BTreeMap<GroupId, LogEnd>>> {
-        Box::pin(async { None })
-    }
-    /// What a node has refused lately; `None` if it does not answer.
-    fn refusals(&self, _node: NodeId, _wanted: RefusalsWanted) -> BoxFuture<'_, Option<Vec<SeenRefusal>>> {
-        Box::pin(async { None })
-    }
-    /// What a node's ingests have not delivered; `None` if it does not answer.
-    fn backlog(&self, _node: NodeId) -> BoxFuture<'_, Option<Vec<Undelivered>>> {
-        Box::pin(async { Some(Vec::new()) })
-    }
-    /// A node's totals of the last hour; `None` if it does not answer.
-    fn history(&self, _node: NodeId) -> BoxFuture<'_, Option<Vec<Totals>>> {
-        Box::pin(async { None })
-    }
-    /// A node's requests to a broker's on-publish hook, and to its hub's handlers; `None` if it does not answer.
-    fn hook_activity(&self, _node: NodeId, _broker: BrokerId) -> BoxFuture<'_, Option<[HookActivity; 2]>> {
-        Box::pin(async { None })
-    }
-    /// What `nodes` say about clients, and which of the nodes did not answer in time.
-    fn clients(&self, nodes: Vec<NodeId>, _asked: ClientsAsked) -> BoxFuture<'_, (ClientsFound, Vec<NodeId>)> {
-        Box::pin(async { (ClientsFound::default(), nodes) })
-    }
     /// Gives the shards a named queue that the metadata has at the index `as_of`. False if some have not confirmed.
     fn set_queue(&self, _queue: NamedQueue, _as_of: LogIndex) -> BoxFuture<'_, bool> {
         Box::pin(async { false })

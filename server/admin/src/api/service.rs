@@ -10,6 +10,7 @@ use rookery_edge::auth::Sealer;
 use rookery_edge::local::Local;
 use rookery_edge::outbound::Outbound;
 use rookery_metadata::{Administer, CommandBody, Metadata, State};
+use rookery_query::Queries;
 use tokio::sync::watch;
 
 use super::audit::Refusals;
@@ -46,6 +47,8 @@ pub struct Tools {
     pub everywhere: Arc<dyn Everywhere>,
     /// What this node knows of the cluster.
     pub cluster: Arc<dyn ClusterView>,
+    /// Asks the nodes.
+    pub queries: Queries,
     /// Where clients connect.
     pub endpoint: BrokerEndpoint,
     /// Publishes and subscribes for HTTP requests.

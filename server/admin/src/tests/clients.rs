@@ -15,7 +15,7 @@ use super::*;
 const FROM: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 9);
 
 /// What the nodes of the tests answer.
-pub(super) fn answer(asked: &ClientsAsked) -> (ClientsFound, Vec<NodeId>) {
+pub(super) fn answer(asked: &ClientsAsked) -> ClientsFound {
     let mut found = ClientsFound::default();
     match asked {
         ClientsAsked::List(wanted) => found.clients.extend(wanted.brokers.first().map(|broker| seen(*broker))),
@@ -44,14 +44,9 @@ pub(super) fn answer(asked: &ClientsAsked) -> (ClientsFound, Vec<NodeId>) {
             found.steps.push(step(&client, wanted.filter.as_deref().unwrap_or("any")));
         }
         ClientsAsked::Receivers { topic, .. } => found.steps.push(step("dev-7", topic)),
-        ClientsAsked::Describe(_)
-        | ClientsAsked::Pushes(_)
-        | ClientsAsked::Links(_)
-        | ClientsAsked::Hub(_)
-        | ClientsAsked::Traffic(_)
-        | ClientsAsked::Partitions(_) => {}
+        ClientsAsked::Describe(_) | ClientsAsked::Traffic(_) | ClientsAsked::Partitions(_) => {}
     }
-    (found, vec![NodeId(2)])
+    found
 }
 
 fn step(client: &str, topic: &str) -> TracedStep {
@@ -78,7 +73,7 @@ fn seen(broker: BrokerId) -> SeenClient {
 
 #[tokio::test]
 async fn clients_are_listed_and_described_even_if_a_node_is_silent() {
-    let world = World::with_broker().await;
+    let world = World::with_nodes(&["1", "2"]).await;
     let listed = world.done(get("/demo/brokers/hello/clients?limit=5&prefix=dev")).await;
     let client = &listed["clients"][0];
     assert_eq!((&client["client_id"], &client["broker"]), (&json!("dev-7"), &json!("hello")));
@@ -97,7 +92,7 @@ async fn clients_are_listed_and_described_even_if_a_node_is_silent() {
 
 #[tokio::test]
 async fn a_disconnected_client_is_reported_as_it_is() {
-    let world = World::with_broker().await;
+    let world = World::with_nodes(&["1", "2"]).await;
     let kick = |rest: &str| ask(Method::DELETE, &format!("/demo/brokers/hello/clients/{rest}"), Value::Null);
     assert_eq!(world.done(kick("dev-7")).await, json!({"disconnected": true, "session_ended": false}));
     let ended = world.done(kick("away?session=true")).await;
@@ -109,7 +104,7 @@ async fn a_disconnected_client_is_reported_as_it_is() {
 
 #[tokio::test]
 async fn an_account_sees_its_own_clients_only() {
-    let world = World::with_broker().await;
+    let world = World::with_nodes(&["1", "2"]).await;
     let mut clients = ClientsClient::new(world.channel.clone());
     let other = World::token_of(&world.metadata, Scope::Account(AccountId(2))).await;
     let own = World::token_of(&world.metadata, Scope::Account(AccountId(1))).await;
@@ -125,7 +120,7 @@ async fn an_account_sees_its_own_clients_only() {
 
 #[tokio::test]
 async fn a_trace_goes_on_with_its_number() {
-    let world = World::with_broker().await;
+    let world = World::with_nodes(&["1", "2"]).await;
     let trace = |rest: &str| get(&format!("/demo/brokers/hello/trace{rest}"));
     let begun = world.done(trace("?client_id=dev-7&topic=a%2F%23")).await;
     let step = &begun["steps"][0];

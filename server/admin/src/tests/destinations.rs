@@ -18,7 +18,7 @@ fn bucket(name: &str, destination: &str, check: bool) -> Value {
 }
 
 async fn with_bucket() -> World {
-    let world = World::with_live_node().await;
+    let world = World::with_nodes(&["a"]).await;
     world.done(ask(Method::POST, &path(""), bucket("i", "s3://lake/old", true))).await;
     world
 }

@@ -36,23 +36,10 @@ impl IngestPort for Failing {
         let is_missing = record.settings.destination.to_string().contains("missing");
         Box::pin(async move { if is_missing { Err("no such bucket".into()) } else { Ok(()) } })
     }
-    fn progress(&self, _: NodeId, _: IngestId) -> BoxFuture<'_, Option<Progress>> {
-        let error = format!("cannot write {SECRET}/segments/1");
-        Box::pin(async { Some(Progress { backlog_bytes: 7, error, ..<_>::default() }) })
-    }
 }
 
-impl World {
-    pub(super) async fn with_live_node() -> Self {
-        let world = Self::with_broker().await;
-        let add = CommandBody::AddNode { name: "a".into(), key_hash: [1; 32], join_token: None, voter_eligible: true };
-        let card = NodeCard { level: Level::LATEST, ..NodeCard::default() };
-        for body in [add, CommandBody::RegisterIncarnation { node: NodeId(1), incarnation: IncarnationNumber(1), card }]
-        {
-            world.metadata.propose(body).await.unwrap().1.into_result().unwrap();
-        }
-        world
-    }
+pub(super) fn progress() -> Progress {
+    Progress { backlog_bytes: 7, error: format!("cannot write {SECRET}/segments/1"), ..<_>::default() }
 }
 
 pub(super) fn path(rest: &str) -> String {
@@ -61,7 +48,7 @@ pub(super) fn path(rest: &str) -> String {
 
 #[tokio::test]
 async fn settings_views_and_status() {
-    let world = World::with_live_node().await;
+    let world = World::with_nodes(&["a"]).await;
     let made = world.done(ask(Method::POST, &path(""), json!({"name": "i", "seal_age_ms": 500}))).await;
     assert_eq!((&made["destination"], &made["seal_age_ms"]), (&json!("/data/demo/hello/i"), &json!(500)));
     assert!(made["api_key"].is_string() && made["api_key_id"].is_string(), "{made}");
@@ -92,7 +79,7 @@ async fn settings_views_and_status() {
 
 #[tokio::test]
 async fn keys_and_what_they_allow() {
-    let world = World::with_live_node().await;
+    let world = World::with_nodes(&["a"]).await;
     for name in ["i", "other"] {
         world.done(ask(Method::POST, &path(""), json!({"name": name}))).await;
     }
@@ -117,7 +104,7 @@ async fn keys_and_what_they_allow() {
 
 #[tokio::test]
 async fn only_an_administrator_of_the_cluster_chooses_a_folder() {
-    let world = World::with_live_node().await;
+    let world = World::with_nodes(&["a"]).await;
     let create = |name: &str| ask(Method::POST, &path(""), json!({"name": name, "destination": "/lake"}));
     assert_eq!(world.done(create("i")).await["destination"], "/lake");
     let token = World::token_of(&world.metadata, Scope::Account(AccountId(1))).await;

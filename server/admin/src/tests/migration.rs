@@ -7,22 +7,7 @@ async fn during_the_migration_only_the_status_and_the_removal_of_dead_nodes_work
     for level in [Level::FIRST, Level::INGESTS_AND_HUBS, Level::QUEUE_IMPORT] {
         let world = World::at_level(level, BOUNDS, None).await;
         let apply = async |body| world.metadata.propose(body).await.unwrap().1.into_result().unwrap();
-        for (id, name) in [(1, "live"), (2, "dead")] {
-            apply(CommandBody::AddNode {
-                name: name.into(),
-                key_hash: [id; 32],
-                join_token: None,
-                voter_eligible: true,
-            })
-            .await;
-            let card = NodeCard::default();
-            apply(CommandBody::RegisterIncarnation {
-                node: NodeId(id.into()),
-                incarnation: IncarnationNumber(1),
-                card,
-            })
-            .await;
-        }
+        world.add_nodes(&["live", "dead"]).await;
         let dead = world.metadata.view().find_node("dead").unwrap().incarnation();
         apply(CommandBody::ExpireLease { incarnation: dead }).await;
 

@@ -7,7 +7,7 @@ use rookery_base::clock::UnixMillis;
 use rookery_base::ids::BrokerId;
 use rookery_metadata::Role;
 use rookery_proto::admin::push_subscriptions_client::PushSubscriptionsClient;
-use rookery_shard::worker_api::{PushProgress, SeenPush};
+use rookery_query::status::{PushProgress, SeenPush};
 use serde_json::{Value, json};
 
 use super::rest::{ask, get};
@@ -16,9 +16,9 @@ use super::*;
 const URL: &str = "https://push.example/s3cret";
 
 /// What the nodes of the tests answer. Node 2 tries to run each subscription, and node 1 runs it.
-pub(super) fn answer(state: &State, broker: BrokerId) -> (ClientsFound, Vec<NodeId>) {
+pub(super) fn answer(state: &State, broker: BrokerId) -> Vec<SeenPush> {
     let error = |text: &str| Some((UnixMillis(1000), text.to_owned()));
-    let mut found = ClientsFound::default();
+    let mut found = Vec::new();
     for push in state.pushes_of(broker) {
         let running = PushProgress { subscribed: true, ..PushProgress::default() };
         let progress = match push.name.as_str() {
@@ -29,10 +29,10 @@ pub(super) fn answer(state: &State, broker: BrokerId) -> (ClientsFound, Vec<Node
             _ => running,
         };
         let trying = PushProgress { error: error("no room"), ..PushProgress::default() };
-        found.pushes.push(SeenPush { id: push.id, node: NodeId(1), progress });
-        found.pushes.push(SeenPush { id: push.id, node: NodeId(2), progress: trying });
+        found.push(SeenPush { id: push.id, node: NodeId(1), progress });
+        found.push(SeenPush { id: push.id, node: NodeId(2), progress: trying });
     }
-    (found, Vec::new())
+    found
 }
 
 fn new(name: &str) -> admin::CreatePushSubscriptionRequest {
@@ -60,7 +60,7 @@ impl World {
 
 #[tokio::test]
 async fn from_creation_to_deletion_with_the_audit_log() {
-    let world = World::with_broker().await;
+    let world = World::with_nodes(&["1"]).await;
     let create = admin::CreatePushSubscriptionRequest { request_id: "a".repeat(32), ..new("Orders") };
     let made = world.pushes().create(world.ask(create.clone())).await.unwrap().into_inner();
     assert_eq!(
@@ -102,7 +102,7 @@ async fn from_creation_to_deletion_with_the_audit_log() {
 
 #[tokio::test]
 async fn a_viewer_sees_how_they_go_but_not_the_whole_url() {
-    let world = World::with_broker().await;
+    let world = World::with_nodes(&["1"]).await;
     for name in ["orders", "failing"] {
         world.pushes().create(world.ask(new(name))).await.unwrap();
     }
@@ -120,7 +120,7 @@ async fn a_viewer_sees_how_they_go_but_not_the_whole_url() {
 
 #[tokio::test]
 async fn what_cannot_work_is_refused_with_the_reason() {
-    let world = World::with_broker().await;
+    let world = World::with_nodes(&["1"]).await;
     type New = admin::CreatePushSubscriptionRequest;
     for (request, why) in [
         (new(""), "name: a name must not be empty"),
@@ -137,7 +137,7 @@ async fn what_cannot_work_is_refused_with_the_reason() {
 
 #[tokio::test]
 async fn a_creation_does_not_succeed_before_a_node_has_subscribed() {
-    let world = World::with_broker().await;
+    let world = World::with_nodes(&["1"]).await;
     let (admin::PushSubscriptionRequest { namespace, broker, name, .. }, filter, url) =
         (which("stuck"), "a".into(), URL.into());
     let asked = admin::CreatePushSubscriptionRequest { namespace, broker, name, filter, url, ..<_>::default() };
@@ -149,7 +149,7 @@ async fn a_creation_does_not_succeed_before_a_node_has_subscribed() {
 
 #[tokio::test]
 async fn over_rest() {
-    let world = World::with_broker().await;
+    let world = World::with_nodes(&["1"]).await;
     let path = |rest: &str| format!("/demo/brokers/hello/push{rest}");
     let new = json!({"name": "orders", "filter": "a/+", "url": URL, "dead_letter_topic": "dead", "attempts": 3});
     let made = world.done(ask(Method::POST, &path(""), new.clone())).await;

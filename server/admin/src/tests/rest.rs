@@ -389,7 +389,7 @@ fn every_service_of_the_api_is_served() {
 
 #[tokio::test]
 async fn the_cluster_and_the_limit_of_an_account() {
-    let world = World::with_live_node().await;
+    let world = World::with_nodes(&["a"]).await;
     let at = |method, path: &str, body| ask_at_base(method, path, body);
     let status = world.done(at(Method::GET, "/cluster/status", Value::Null)).await;
     assert_eq!(

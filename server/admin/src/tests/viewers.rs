@@ -16,11 +16,11 @@ fn has_secret(reply: &impl Debug) -> bool {
 }
 
 /// What the nodes say about the refused connections of any hub.
-pub(super) fn refusals() -> (ClientsFound, Vec<NodeId>) {
+pub(super) fn refusals() -> Bytes {
     let reason = format!("the connect handler has answered with status 404: Cannot POST /{SECRET}");
     let (from, connection, user) = (([127, 0, 0, 1], 1).into(), String::new(), String::new());
     let refusal = rookery_hubs::Refusal { at: UnixMillis(0), node: NodeId(1), from, connection, user, reason };
-    (ClientsFound { hub: vec![rookery_hubs::report_of(refusal)], ..<_>::default() }, Vec::new())
+    rookery_hubs::report_of(refusal)
 }
 
 #[tokio::test]
@@ -39,7 +39,7 @@ async fn however_the_url_of_a_hook_is_written() {
 
 #[tokio::test]
 async fn in_an_ingest_and_its_errors() {
-    let world = World::with_live_node().await;
+    let world = World::with_nodes(&["a"]).await;
     let viewer = world.with_role(Role::Viewer, Scope::All, None).await;
     let destination = Some(ingest::Destination {
         url: format!("s3://bucket/{SECRET}"),
@@ -59,7 +59,7 @@ async fn in_an_ingest_and_its_errors() {
 
 #[tokio::test]
 async fn in_a_login_and_in_the_answer_of_an_event_handler() {
-    let world = World::with_broker().await;
+    let world = World::with_nodes(&["1"]).await;
     let viewer = world.with_role(Role::Viewer, Scope::All, None).await;
     let (namespace, broker) = ("demo".to_owned(), "hello".to_owned());
     let describe = admin::DescribeLoginRequest { namespace: namespace.clone(), broker: broker.clone() };

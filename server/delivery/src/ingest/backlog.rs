@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use futures_util::future::join_all;
 use rookery_ingest::log::Logs;
 use rookery_metadata::Undelivered;
+use rookery_query::status::IngestStatus;
 
 use super::feature::IngestFeature;
-use super::peers;
 use crate::context::Context;
 
 /// A drained node accepts frames until its clients have left, because it cannot refuse a message with QoS 0.
@@ -32,7 +32,7 @@ impl IngestFeature {
         let mut origins = BTreeMap::from_iter(backlog.iter().filter_map(|it| Some((it.copies_of?, it.ingest))));
         origins.retain(|node, _| view.live_set().contains_key(node));
         let ask =
-            |(node, ingest)| async move { peers::progress(&self.context.peers, node, ingest).await.map(|_| node) };
+            |(node, ingest)| async move { self.context.queries.ask(node, IngestStatus(ingest)).await.map(|_| node) };
         let running = join_all(origins.into_iter().map(ask)).await;
         backlog.retain(|it| it.copies_of.is_none() || !running.contains(&it.copies_of));
         Some(backlog)

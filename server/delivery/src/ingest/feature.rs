@@ -129,7 +129,7 @@ impl IngestFeature {
         self.running.write().take();
     }
 
-    pub(super) async fn own_progress(&self, id: IngestId) -> Option<Progress> {
+    pub async fn own_progress(&self, id: IngestId) -> Option<Progress> {
         let Some(log) = self.logs()?.of(id) else { return Some(Progress::default()) };
         Some(log.tried_progress().await)
     }
@@ -214,15 +214,5 @@ impl IngestPort for IngestFeature {
 
     fn try_destination(&self, record: Arc<Ingest>) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async { self.logs().ok_or("this node is not ready yet")?.try_destination(record).await })
-    }
-
-    fn progress(&self, node: NodeId, id: IngestId) -> BoxFuture<'_, Option<Progress>> {
-        Box::pin(async move {
-            if node == self.context.node {
-                self.own_progress(id).await
-            } else {
-                peers::progress(&self.context.peers, node, id).await
-            }
-        })
     }
 }

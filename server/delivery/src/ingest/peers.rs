@@ -17,11 +17,6 @@ use super::feature::IngestFeature;
 /// How long a node may take to answer. Two nodes can fail in turn before a publisher's acknowledgement is overdue.
 const ANSWER: Duration = Duration::from_secs(3);
 
-pub(super) async fn progress(peers: &SharedPeers, node: NodeId, id: IngestId) -> Option<Progress> {
-    let request = ProgressRequest { ingest: id.0 };
-    in_time(client(peers, node).ok()?.get_progress(request)).await.ok()
-}
-
 pub(super) async fn copy(peers: SharedPeers, node: NodeId, request: CopyRequest) -> Result<(), String> {
     in_time(client(&peers, node)?.copy(request)).await.map(drop)
 }

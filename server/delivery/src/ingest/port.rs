@@ -6,7 +6,7 @@ use std::sync::Arc;
 use rookery_base::consensus::BoxFuture;
 use rookery_base::ids::{IngestId, NodeId};
 use rookery_ingest::log::Log;
-use rookery_ingest::status::{Progress, RebuildOrder};
+use rookery_ingest::status::RebuildOrder;
 use rookery_metadata::Ingest;
 
 /// The ingests on this node.
@@ -21,6 +21,4 @@ pub trait IngestPort: Send + Sync {
     fn log(&self, id: IngestId) -> Option<Arc<Log>>;
     /// Tries the destination of `record` from this node, within a time limit. The ingest need not exist.
     fn try_destination(&self, record: Arc<Ingest>) -> BoxFuture<'_, Result<(), String>>;
-    /// How an ingest goes on `node`. `None` if the node does not answer in time.
-    fn progress(&self, node: NodeId, id: IngestId) -> BoxFuture<'_, Option<Progress>>;
 }

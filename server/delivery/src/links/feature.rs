@@ -6,7 +6,7 @@ use std::sync::Arc;
 use rookery_base::ids::{BrokerId, LinkId};
 use rookery_base::threads::Threads;
 use rookery_edge::local::Local;
-use rookery_shard::worker_api::{ClientsFound, LinkCounts, LinkProgress, SeenLink};
+use rookery_query::status::{LinkCounts, LinkProgress, SeenLink};
 use rookery_telemetry::Page;
 use tokio::task::JoinSet;
 
@@ -38,10 +38,9 @@ impl LinksFeature {
     }
 
     /// What this node tells administrators about the links of a broker.
-    pub fn answer(&self, broker: BrokerId) -> ClientsFound {
+    pub fn answer(&self, broker: BrokerId) -> Vec<SeenLink> {
         let its = self.all().into_iter().filter(|(of, ..)| *of == broker);
-        let links = its.map(|(_, id, progress)| SeenLink { id, node: self.context.node, progress }).collect();
-        ClientsFound { links, ..ClientsFound::default() }
+        its.map(|(_, id, progress)| SeenLink { id, node: self.context.node, progress }).collect()
     }
 
     pub fn metrics(&self, page: &mut Page) {

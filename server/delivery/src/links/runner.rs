@@ -13,7 +13,7 @@ use rookery_base::ids::{BrokerId, LinkId};
 use rookery_broker::mqtt::codec::Packet;
 use rookery_edge::local::runner;
 use rookery_metadata::{Link, State};
-use rookery_shard::worker_api::LinkProgress;
+use rookery_query::status::LinkProgress;
 use tokio::time::sleep;
 
 use super::carry::{Failure, carry};

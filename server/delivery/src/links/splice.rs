@@ -12,7 +12,8 @@ use bytes::BytesMut;
 use rookery_broker::mqtt::codec::{
     Ack, Packet, PacketId, Publish, QoS, ReasonCode, Sender, Suback, Subscribe, Version, decode, encode, encode_within,
 };
-use rookery_shard::worker_api::{LinkCounts, cut};
+use rookery_query::status::LinkCounts;
+use rookery_shard::worker_api::cut;
 
 use super::topics::{Side, Topics, add_hop};
 

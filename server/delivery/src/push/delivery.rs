@@ -12,7 +12,7 @@ use rookery_broker::core::Settings;
 use rookery_broker::mqtt::codec::{Publish, QoS, ReasonCode};
 use rookery_edge::local::{Durable, Refused};
 use rookery_metadata::{Push, State};
-use rookery_shard::worker_api::PushProgress;
+use rookery_query::status::PushProgress;
 use tokio::task::JoinSet;
 
 use super::Parts;

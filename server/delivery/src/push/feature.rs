@@ -10,7 +10,7 @@ use rookery_edge::admission::settings_of;
 use rookery_edge::local::Local;
 use rookery_edge::outbound::Notifier;
 use rookery_metadata::State;
-use rookery_shard::worker_api::{ClientsFound, PushProgress, SeenPush};
+use rookery_query::status::{PushProgress, SeenPush};
 use rookery_telemetry::Page;
 use tokio::task::JoinSet;
 
@@ -56,10 +56,9 @@ impl PushFeature {
     }
 
     /// What this node tells administrators about the push subscriptions of a broker.
-    pub fn answer(&self, broker: BrokerId) -> ClientsFound {
+    pub fn answer(&self, broker: BrokerId) -> Vec<SeenPush> {
         let running = self.stats.running(self.context.clock.now()).into_iter().filter(|(of, ..)| *of == broker);
-        let pushes = running.map(|(_, id, progress)| SeenPush { id, node: self.context.node, progress }).collect();
-        ClientsFound { pushes, ..ClientsFound::default() }
+        running.map(|(_, id, progress)| SeenPush { id, node: self.context.node, progress }).collect()
     }
 
     pub fn metrics(&self, page: &mut Page) {

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 use rookery_base::clock::Moment;
 use rookery_base::ids::{BrokerId, PushId};
-use rookery_shard::worker_api::PushProgress;
+use rookery_query::status::PushProgress;
 
 use crate::hooks::Outcome;
 

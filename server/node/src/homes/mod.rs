@@ -5,7 +5,6 @@
 //! questions about a home.
 
 mod accept;
-pub mod calls;
 mod proxy;
 mod pump;
 mod tunnel;

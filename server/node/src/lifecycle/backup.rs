@@ -14,12 +14,12 @@ use rookery_edge::auth::{
     seal_headers, unseal_headers,
 };
 use rookery_metadata::{Entry, IngestEntry, Metadata, State};
+use rookery_query::Queries;
+use rookery_query::requests::{CopyRetained, RetainedPart};
 use rookery_shard::{Command, Part};
 use rookery_storage::retained::Pages;
 use rookery_storage::retained::store::Store;
 use serde::{Deserialize, Serialize};
-
-use crate::homes::calls::{HomeCalls, Question};
 
 /// The most retained messages in one part.
 const PAGE: Pages = Pages { messages: 2000, bytes: PART_BYTES, steps: 20_000 };
@@ -43,13 +43,10 @@ enum Stage {
 /// Items of a backup, and where the next part begins. `None`: this was the last part.
 type Found = (Vec<Item>, Option<Stage>);
 
-/// Retained messages, and the broker and topic after which the next ones begin.
-type RetainedPart = (Vec<Retained>, Option<(BrokerId, Option<String>)>);
-
 /// What backups are made from.
 pub struct Backups {
     pub metadata: Metadata,
-    pub home_calls: HomeCalls,
+    pub queries: Queries,
     pub retained: Store,
     pub consensus: SharedConsensus,
     pub sealer: Sealer,
@@ -119,7 +116,7 @@ impl Backups {
         after: Option<String>,
     ) -> Result<Found, String> {
         let region = state.home(home).map_or("", |home| &home.region);
-        let answer: Option<RetainedPart> = self.home_calls.ask_any(home, &Question::Retained(broker, after)).await;
+        let answer = self.queries.ask_any(home, CopyRetained(broker, after)).await;
         let (items, next) =
             answer.ok_or_else(|| format!("no node of the home {region} sends its retained messages"))?;
         let next = next.map(|(broker, after)| Stage::RetainedInHome(home, broker, after));

@@ -1,12 +1,10 @@
 //! The ports for administration (gRPC, REST) and monitoring (HTTP), and what they show of this node.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use parking_lot::RwLock;
 use rookery_admin::api;
 use rookery_admin::api::{
@@ -14,35 +12,32 @@ use rookery_admin::api::{
 };
 use rookery_admin::resources::tokens::actions::warning_of_expiry;
 use rookery_base::clock::SharedClock;
-use rookery_base::consensus::{BoxFuture, Consensus, GroupStatus, LogEnd};
+use rookery_base::consensus::{BoxFuture, Consensus, GroupStatus};
 use rookery_base::distance::RoundTrip;
-use rookery_base::ids::{BrokerId, CellId, GroupId, LogIndex, NodeId};
+use rookery_base::ids::{CellId, GroupId, LogIndex, NodeId};
 use rookery_base::threads::Threads;
 use rookery_base::topics::NamedQueue;
 use rookery_broker::budgets::Budgets;
 use rookery_cluster::control::{SharedControl, SharedMeta, await_everywhere};
-use rookery_cluster::join::reach::Report;
 use rookery_cluster::leases::driver::Lease;
 use rookery_cluster::placement;
 use rookery_config::Config;
-use rookery_metadata::{Metadata, Undelivered};
+use rookery_metadata::Metadata;
 use rookery_net::SharedDistances;
 use rookery_net::membership::Member;
 use rookery_net::swim::Members;
+use rookery_query::Queries;
+use rookery_query::requests::{AwaitApplied, AwaitServing, SetQueue};
 use rookery_raft::Groups;
-use rookery_shard::worker_api::{ClientsAsked, ClientsFound, HookActivity, RefusalsWanted, SeenRefusal, Totals};
 use rookery_telemetry::{Health, Page};
 use rustls::server::ResolvesServerCert;
-use serde::de::DeserializeOwned;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::cells::Cells;
-use super::clients;
 use crate::features::Features;
-use crate::homes::calls::{HomeCalls, Question};
 use crate::lifecycle::backup::Backups;
 use crate::lifecycle::stale_copy::Folder;
 use crate::lifecycle::{NodeError, note_address};
@@ -70,7 +65,7 @@ pub struct Admin {
     pub control: SharedControl,
     pub cells: Arc<Cells>,
     pub features: Arc<Features>,
-    pub home_calls: HomeCalls,
+    pub queries: Queries,
     /// Knows whether the data folder is an older copy.
     pub(super) folder: Arc<Folder>,
     /// Knows which nodes and shards this one does not reach.
@@ -82,13 +77,6 @@ pub struct Admin {
     pub(super) backups: Backups,
 }
 
-impl Admin {
-    /// Asks a question that any node answers at once.
-    async fn ask<T: DeserializeOwned>(&self, node: NodeId, question: Question) -> Option<T> {
-        tokio::time::timeout(clients::ANSWER, self.home_calls.ask(node, CellId::CLUSTER, &question)).await.ok()?
-    }
-}
-
 impl Everywhere for Admin {
     fn everywhere(&self, index: LogIndex) -> BoxFuture<'_, Result<(), Vec<NodeId>>> {
         Box::pin(async move {
@@ -98,15 +86,14 @@ impl Everywhere for Admin {
     }
 
     fn in_home(&self, home: CellId, index: LogIndex) -> BoxFuture<'_, bool> {
-        Box::pin(async move { self.home_calls.ask_any::<()>(home, &Question::Everywhere(index)).await.is_some() })
+        Box::pin(async move { self.queries.ask_any(home, AwaitApplied(index)).await.is_some() })
     }
 
     fn served_in_home(&self, home: CellId, index: LogIndex) -> BoxFuture<'_, bool> {
         Box::pin(async move {
-            let (view, question) = (self.metadata.view(), Question::Serving(index));
-            let live = view.live_set().keys().filter(|node| view.is_in_cell(**node, home));
-            let answers = join_all(live.map(|node| self.home_calls.ask::<()>(*node, home, &question))).await;
-            answers.contains(&Some(()))
+            let view = self.metadata.view();
+            let live = view.live_set().keys().copied().filter(|node| view.is_in_cell(*node, home)).collect();
+            !self.queries.in_home(home).ask_all(live, AwaitServing(index)).await.by_node.is_empty()
         })
     }
 }
@@ -186,40 +173,12 @@ impl ClusterView for Admin {
         latency_warning::warnings(&self.metadata.view(), &self.round_trips())
     }
 
-    fn reports(&self) -> BoxFuture<'_, BTreeMap<NodeId, Option<Report>>> {
-        Box::pin(self.links.reports())
-    }
-
-    fn clients(&self, nodes: Vec<NodeId>, asked: ClientsAsked) -> BoxFuture<'_, (ClientsFound, Vec<NodeId>)> {
-        Box::pin(async move { clients::everywhere(&self.cells.cluster(), nodes, &asked).await })
-    }
-
-    fn log_ends(&self, node: NodeId) -> BoxFuture<'_, Option<BTreeMap<GroupId, LogEnd>>> {
-        Box::pin(self.home_calls.ask(node, CellId::CLUSTER, &Question::LogEnds))
-    }
-
-    fn refusals(&self, node: NodeId, wanted: RefusalsWanted) -> BoxFuture<'_, Option<Vec<SeenRefusal>>> {
-        Box::pin(self.ask(node, Question::Refusals(wanted)))
-    }
-
-    fn backlog(&self, node: NodeId) -> BoxFuture<'_, Option<Vec<Undelivered>>> {
-        Box::pin(self.ask(node, Question::Backlog))
-    }
-
-    fn history(&self, node: NodeId) -> BoxFuture<'_, Option<Vec<Totals>>> {
-        Box::pin(self.ask(node, Question::History))
-    }
-
-    fn hook_activity(&self, node: NodeId, broker: BrokerId) -> BoxFuture<'_, Option<[HookActivity; 2]>> {
-        Box::pin(self.ask(node, Question::HookActivity(broker)))
-    }
-
     fn set_queue(&self, queue: NamedQueue, as_of: LogIndex) -> BoxFuture<'_, bool> {
         Box::pin(async move {
             match (self.metadata.view().cell_of(queue.broker), self.cells.cluster().feeds.get()) {
                 (CellId::CLUSTER, None) => false,
                 (CellId::CLUSTER, Some(feeds)) => feeds.set_queue(&queue, as_of).await,
-                (home, _) => self.home_calls.ask_any::<()>(home, &Question::SetQueue(queue, as_of)).await.is_some(),
+                (home, _) => self.queries.ask_any(home, SetQueue(queue, as_of)).await.is_some(),
             }
         })
     }

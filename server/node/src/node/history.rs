@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_admin::api::ClusterView as _;
 use rookery_admin::resources::traffic::history::INTERVAL_S;
 use rookery_shard::worker_api::{ClientsAsked, TrafficAsked};
 use tokio::time::interval;
@@ -17,7 +16,7 @@ pub async fn record(admin: Arc<Admin>) {
     loop {
         ticks.tick().await;
         let (found, silent) =
-            admin.clients(vec![admin.node], ClientsAsked::Traffic(TrafficAsked::Counters(None))).await;
+            admin.queries.clients(vec![admin.node], ClientsAsked::Traffic(TrafficAsked::Counters(None))).await;
         let counters = found.traffic.counters.into_iter().map(|((broker, _), counters)| (broker, counters));
         let queued = admin.cells.all().filter_map(|cell| Some(cell.feeds.get()?.queued().messages)).sum();
         admin.features.history.lock().record(silent.is_empty().then(|| counters.collect()), queued);

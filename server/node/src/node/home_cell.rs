@@ -1,12 +1,10 @@
 //! Runs the cell of this node's home, once a broker has its region as its home ([why](../../../../docs/internals/homes.md)).
 
-mod answers;
 mod contact;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::future::join_all;
 use rookery_base::blocking::spawn_blocking;
 use rookery_base::ids::CellId;
@@ -14,15 +12,14 @@ use rookery_cluster::control::{GrpcControl, NodeMetadata, SharedMeta};
 use rookery_cluster::leases::driver::Lease;
 use rookery_metadata::{CommandBody, HomeChange, Level, State};
 use rookery_net::{HomeChannels, SharedPeers};
+use rookery_query::requests::CopyMetadata;
 use rookery_shard::Command;
 use tokio::time::sleep;
 
-pub use self::answers::HomeAnswers;
 pub use self::contact::Contact;
 use super::Node;
 use super::incarnation::Running;
 use super::services::{NodeServices, Parts};
-use crate::homes::calls::Question;
 use crate::lifecycle::{NodeError, restore};
 
 /// Pause before a step that needs other nodes is tried again.
@@ -118,8 +115,9 @@ impl Node {
     }
 
     async fn borrow_metadata(&self, services: &NodeServices) -> Option<()> {
-        let (asked, question) = (self.clock.now(), Question::Metadata(self.metadata.view().last_command()));
-        let (lost_for, snapshot): (_, Option<Bytes>) = self.admin.home_calls.ask_any(services.cell, &question).await?;
+        let asked = self.clock.now();
+        let query = CopyMetadata(self.metadata.view().last_command());
+        let (lost_for, snapshot) = services.queries.ask_any(services.cell, query).await?;
         if let Some(snapshot) = snapshot {
             self.views.advance(spawn_blocking(move || State::from_snapshot(&snapshot)).await.ok()?.ok()?);
         }

@@ -17,7 +17,6 @@ use rookery_shard::worker_api::{ClientKey, ClientsAsked, ClientsFound};
 use tokio::sync::Semaphore;
 
 use super::cells::Cells;
-use super::clients;
 use crate::homes::Workers as _;
 
 /// Checks of credentials from HTTP requests at one time. The others wait.
@@ -93,8 +92,7 @@ impl Node for LocalNode {
             let replicas = services.meta.replicas(view.group_of_client(client.0, &client.1));
             let live = view.live_in(view.cell_of(client.0)).filter(|node| replicas.contains(node));
             let nodes = BTreeSet::from_iter(live.chain([services.node]));
-            let (found, silent) =
-                clients::everywhere(services, Vec::from_iter(nodes), &ClientsAsked::Describe(client)).await;
+            let (found, silent) = services.queries.clients(Vec::from_iter(nodes), ClientsAsked::Describe(client)).await;
             silent.is_empty().then_some(found)
         })
     }

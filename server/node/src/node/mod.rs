@@ -13,6 +13,7 @@
 //! When its incarnation in a cell ends (R3), the node starts that cell again. All other parts keep running.
 
 mod admin;
+mod answers;
 mod api_tls;
 mod cells;
 mod clients;
@@ -48,6 +49,7 @@ use rookery_config::{Config, fit_cgroup};
 use rookery_metadata::{Metadata, Views};
 use rookery_net::pki::CaHash;
 use rookery_net::{SharedNet, TlsPeerChannels};
+use rookery_query::Handlers;
 use rookery_raft::Groups;
 use tokio::sync::{OnceCell, watch};
 use tokio::task::JoinSet;
@@ -138,6 +140,7 @@ struct Node {
     accountant: Accountant,
     authority: Arc<Authority>,
     admin: Arc<Admin>,
+    _handlers: Arc<Handlers>,
     health: Arc<NodeHealth>,
     api: Option<ApiPorts>,
     port: Option<Serving>,

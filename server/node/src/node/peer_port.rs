@@ -21,8 +21,7 @@ use tokio::task::JoinHandle;
 use tonic::service::Routes;
 
 use super::cells::Cells;
-use crate::homes::calls::HomeCalls;
-use crate::homes::{self};
+use crate::homes;
 use crate::peers::links::Links;
 
 /// The parts that answer calls to the peer port.
@@ -38,7 +37,6 @@ pub struct PeerPort {
     pub name: String,
     pub cells: Arc<Cells>,
     pub authority: Arc<dyn JoinAuthority>,
-    pub home_calls: HomeCalls,
     /// The parts of the tunnel service, and its limit on proxied connections.
     pub tunnels: (Arc<homes::Parts>, usize),
     pub messages: Arc<MessageStores>,
@@ -77,7 +75,7 @@ impl PeerPort {
         let cluster = self.cells.cluster();
         let mut peers = Routes::builder();
         self.groups.add_service_to(&mut peers);
-        self.home_calls.add_to(&mut peers);
+        cluster.queries.clone().add_service_to(&mut peers);
         homes::add_service_to(&mut peers, self.tunnels.0, self.tunnels.1);
         self.messages.add_service_to(&mut peers);
         feeds::add_service_to(&mut peers, cluster.shards.sources(), Arc::new(self.groups.clone()));

@@ -29,20 +29,23 @@ use rookery_cluster::leases::driver::Lease;
 use rookery_edge::admission::Admission;
 use rookery_metadata::Metadata;
 use rookery_net::SharedPeers;
+use rookery_proto::control::{ClientsRequest, ClientsResponse};
+use rookery_query::Queries;
 use rookery_shard::Progress;
 use rookery_shard::worker_api::{
-    ClaimRequest, ClientsAsked, ClientsFound, EventsPublished, FeedPort, Home, KeptSession, Leave, Need, Replicas,
-    Report, Run, SendError, SessionAsked, SubscriptionChanges,
+    ClaimRequest, EventsPublished, FeedPort, Home, KeptSession, Leave, Need, Replicas, Report, Run, SendError,
+    SessionAsked, SubscriptionChanges,
 };
 use rookery_storage::retained::Time;
 use rookery_storage::retained::store::Store;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot, watch};
+use tonic::Status;
 use tonic::service::Routes;
 
 use super::cells::Cells;
 use super::home_cell::Contact;
-use super::{clients, migrate};
+use super::migrate;
 use crate::features::Features;
 use crate::homes::Workers as _;
 use crate::metrics::ServingStats;
@@ -96,6 +99,7 @@ pub struct Parts {
     pub consensus: SharedConsensus,
     pub shard_threads: Handle,
     pub metadata: Metadata,
+    pub queries: Queries,
     pub contact: Arc<Contact>,
     pub admission: Arc<Admission>,
     pub(crate) features: Arc<Features>,
@@ -366,8 +370,8 @@ impl AppliedPort for NodeServices {
 }
 
 impl StatusPort for NodeServices {
-    fn clients(&self, asked: ClientsAsked) -> BoxFuture<'_, Option<ClientsFound>> {
-        Box::pin(clients::here(self, asked))
+    fn clients(&self, request: ClientsRequest) -> BoxFuture<'_, Result<ClientsResponse, Status>> {
+        Box::pin(self.queries.serve_clients(request))
     }
 
     fn ready_for(&self, incarnation: Incarnation) -> Option<Level> {

@@ -24,6 +24,7 @@ use rookery_edge::outbound::{Outbound, SystemNames};
 use rookery_metadata::{Metadata, Views};
 use rookery_net::pki::NodeTls;
 use rookery_net::{PeerThreads, SharedPeers, TlsPeerChannels};
+use rookery_query::Queries;
 use rookery_raft::{GroupConfig, Groups, Settings};
 use tokio::sync::{OnceCell, watch};
 use tokio::task::JoinSet;
@@ -31,13 +32,12 @@ use tokio::task::JoinSet;
 use super::admin::{Admin, ApiPorts};
 use super::api_tls::ApiCertificates;
 use super::cells::Cells;
-use super::home_cell::{Contact, HomeAnswers};
+use super::home_cell::Contact;
 use super::monitoring::NodeHealth;
 use super::peer_port::PeerPort;
 use super::services::Parts;
-use super::{Administration, Host, Node, drain, follow, history, local, migrate, recovery};
+use super::{Administration, Host, Node, answers, drain, follow, history, local, migrate, recovery};
 use crate::features::Features;
-use crate::homes::calls::HomeCalls;
 use crate::homes::{self};
 use crate::housekeeping::{expired_passwords, retired_keys};
 use crate::lifecycle::authority::{Authority, renewal};
@@ -135,6 +135,7 @@ impl Node {
         let (domain, handshakes) = (config.node.domain.clone(), handshake_threads.handle());
         let admission =
             Admission::new(metadata.clone(), clock.clone(), domain, outbound.clone(), sealer.clone(), handshakes);
+        let queries = Queries::new(files.node, metadata.watch(), peers.clone());
         let features = Features::new(Context {
             node: files.node,
             config: config.clone(),
@@ -146,6 +147,7 @@ impl Node {
             outbound: outbound.clone(),
             budgets: budgets.clone(),
             peers: peers.clone(),
+            queries: queries.clone(),
             activity: Arc::default(),
             consensus: consensus.clone(),
             replicas: shards.of(CellId::CLUSTER).sources(),
@@ -165,6 +167,7 @@ impl Node {
             consensus: consensus.clone(),
             shard_threads: shard_threads.handle(),
             metadata: metadata.clone(),
+            queries: queries.clone(),
             contact: Arc::new(Contact::new(lease.clone())),
             admission: Arc::new(admission),
             features: Arc::new(features),
@@ -180,8 +183,6 @@ impl Node {
             rng: rng.clone(),
             lease: lease.clone(),
         });
-        let own = Arc::new(HomeAnswers { cells: cells.clone(), shards, groups: groups.clone() });
-        let home_calls = HomeCalls { node: files.node, metadata: metadata.clone(), peers: peers.clone(), own };
         let proxy_threads = host.threads_on_demand("proxy", config.node.workers);
         let (tunnels, mut proxy) = (tunnels(&cells, &proxy_threads), JoinSet::new());
         proxy.spawn(cells.proxy.clone().run(tunnels.clone()));
@@ -196,7 +197,6 @@ impl Node {
             name: files.name.clone(),
             cells: cells.clone(),
             authority: authority.clone(),
-            home_calls: home_calls.clone(),
             tunnels: (tunnels, config.limits.connections),
             messages: messages.clone(),
             threads,
@@ -217,20 +217,22 @@ impl Node {
             control: control.clone(),
             cells: cells.clone(),
             features: services.features.clone(),
-            home_calls: home_calls.clone(),
+            queries: queries.clone(),
             folder,
             links,
             members: RwLock::default(),
             distances: peers.distances(),
             backups: Backups {
                 metadata: metadata.clone(),
-                home_calls,
+                queries: queries.clone(),
                 retained: stores.retained.clone(),
                 consensus: consensus.clone(),
                 sealer: sealer.clone(),
                 rng: rng.clone(),
             },
         });
+        let handlers = Arc::new(answers::handlers(&admin));
+        queries.answer_with(&handlers);
         let health = Arc::new(NodeHealth { admin: admin.clone(), peers: peers.clone(), ports: OnceLock::new() });
         let tools = Tools {
             sealer,
@@ -238,6 +240,7 @@ impl Node {
             rng: rng.clone(),
             everywhere: admin.clone(),
             cluster: admin.clone(),
+            queries,
             endpoint: endpoint(config),
             messages: local::new(&cells, &rng),
             outbound,
@@ -280,6 +283,7 @@ impl Node {
             accountant: Accountant::new(config.limits.buffers),
             authority,
             admin,
+            _handlers: handlers,
             health,
             api,
             port: Some(port),

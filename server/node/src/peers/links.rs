@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use parking_lot::Mutex;
 use rookery_base::clock::{Moment, SharedClock};
 use rookery_base::ids::{Incarnation, NodeId};
@@ -79,14 +78,6 @@ impl Links {
 
     pub fn set_remaining(&self, remaining: Option<Remaining>) {
         self.found.lock().remaining = remaining;
-    }
-
-    /// The reports of this node and of the other live ones; `None` for a node that does not answer.
-    pub async fn reports(&self) -> BTreeMap<NodeId, Option<Report>> {
-        let others: Vec<NodeId> =
-            self.metadata.view().live_set().keys().copied().filter(|it| *it != self.own).collect();
-        let asked = others.into_iter().map(async |node| (node, reach::report_of(&*self.peers, node).await));
-        join_all(asked).await.into_iter().chain([(self.own, Some(self.report()))]).collect()
     }
 
     /// The reason why a peer could not connect to this node. Peers are asked only until this node has registered.

@@ -8,6 +8,7 @@ use rookery_base::ids::{BrokerId, NamespaceId, NodeId};
 use rookery_base::topics::{validate_filter, validate_topic};
 use rookery_metadata::Scope;
 use rookery_proto::admin;
+use rookery_query::requests::Refusals;
 use rookery_shard::worker_api::{
     CLIENTS_PER_PAGE, ClientKey, ClientsAsked, ClientsWanted, KickedSession, RefusalsWanted, SeenClient, SeenRefusal,
     TraceWanted, TracedStep, cut,
@@ -67,11 +68,11 @@ pub async fn list(call: Call, r: admin::ListClientsRequest) -> ApiResult<admin::
         name => vec![caller.node(name)?],
     };
     let wanted = ClientsWanted { brokers: brokers.unwrap_or_default(), prefix: r.prefix.into(), after, most };
-    let (found, silent) = caller.cluster.clients(nodes, ClientsAsked::List(wanted)).await;
+    let (found, silent) = caller.queries.clients(nodes, ClientsAsked::List(wanted)).await;
     Ok(admin::ListClientsReply {
         clients: found.clients.into_iter().filter_map(|seen| message(&caller, seen).ok()).collect(),
         next: found.up_to.as_ref().map(position_text).unwrap_or_default(),
-        absent: silent.into_iter().map(|node| caller.node_name(node)).collect(),
+        absent: caller.node_names(silent),
     })
 }
 
@@ -80,7 +81,7 @@ pub async fn refusals(call: Call, r: admin::ListRefusalsRequest) -> ApiResult<ad
     let (owners, (_, most)) = (Owners::parse(&r.namespace, &r.broker)?, part("", r.limit)?);
     let caller = call.read(Access::VIEWER).await?;
     let wanted = RefusalsWanted { brokers: owners.brokers(&caller)?, client: cut(&r.client_id), most };
-    let (answers, absent) = caller.ask_each(|node| caller.cluster.refusals(node, wanted.clone())).await;
+    let (answers, absent) = caller.ask_each(Refusals(wanted)).await;
     let mut found =
         Vec::from_iter(answers.into_iter().flat_map(|(node, all)| all.into_iter().map(move |it| (node, it))));
     found.sort_by_key(|(_, it)| Reverse(it.last));

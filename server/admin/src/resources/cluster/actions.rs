@@ -9,7 +9,7 @@ mod progress;
 mod recovery;
 mod removal;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use rookery_base::clock::UnixMillis;
@@ -17,10 +17,12 @@ use rookery_base::consensus::GroupStatus;
 use rookery_base::distance::RoundTrip;
 use rookery_base::ids::{GroupId, NodeId};
 use rookery_cluster::join::JoinToken;
+use rookery_cluster::join::reach::Report;
 use rookery_metadata::{CommandBody, Lease, NodeRecord, State};
 use rookery_net::membership::{Member, MemberState};
 use rookery_net::pki::CaHash;
 use rookery_proto::admin;
+use rookery_query::status::NodeStatus;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 
@@ -48,7 +50,8 @@ const MAX_JOIN_USES: u32 = 1000;
 
 pub async fn status(call: Call, _: admin::StatusRequest) -> ApiResult<admin::StatusReply> {
     let caller = call.read(OBSERVER).await?;
-    let (cluster, mut reports) = (&caller.cluster, caller.cluster.reports().await);
+    let cluster = &caller.cluster;
+    let mut reports = reports(&caller).await;
     if caller.is_viewer() {
         reports.values_mut().flatten().for_each(backlog::hide_errors);
     }
@@ -74,6 +77,16 @@ pub async fn status(call: Call, _: admin::StatusRequest) -> ApiResult<admin::Sta
         groups: groups.into_iter().map(|(id, status)| group(id, status, &state)).collect(),
         round_trips: cluster.round_trips().into_iter().map(round_trip).collect(),
     })
+}
+
+/// The reports of this node and of the other live ones; `None` for a silent node.
+async fn reports(caller: &Caller) -> BTreeMap<NodeId, Option<Report>> {
+    let mut nodes = caller.live_nodes();
+    if !nodes.contains(&caller.cluster.me()) {
+        nodes.push(caller.cluster.me());
+    }
+    let mut replies = caller.queries.ask_all(nodes.clone(), NodeStatus).await;
+    nodes.into_iter().map(|node| (node, replies.by_node.remove(&node))).collect()
 }
 
 pub async fn members(call: Call, _: admin::MembersRequest) -> ApiResult<admin::MembersReply> {

@@ -4,6 +4,7 @@ use rookery_base::ids::{BrokerId, LogIndex};
 use rookery_delivery::hooks::Callee;
 use rookery_metadata::{CommandBody, HookRules, RulesChange, SecretHeaders};
 use rookery_proto::admin;
+use rookery_query::requests::HookStatus;
 
 use crate::api::audit::About;
 use crate::api::filters::check_hooked;
@@ -21,7 +22,7 @@ pub async fn status(call: Call, r: admin::HookStatusRequest) -> ApiResult<admin:
     let target = BrokerRef::parse(&r.namespace, &r.broker)?;
     let caller = call.read(Access::VIEWER).await?;
     let broker = caller.broker(&target)?.id;
-    let (answers, absent) = caller.ask_each(|node| caller.cluster.hook_activity(node, broker)).await;
+    let (answers, absent) = caller.ask_each(HookStatus(broker)).await;
     let latest = |callee: Callee| {
         let all = answers.iter().map(|(_, activity)| &activity[callee as usize]);
         let ((ended, took), error) =

@@ -7,7 +7,7 @@ use rookery_edge::auth::{access_key, generate_key, new_access_key};
 use rookery_hubs::{ask_for_refusals, endpoint, refusals_in};
 use rookery_metadata::{CommandBody, Created, Hub, HubChange, HubHandler, List, Namespace, State, Within};
 use rookery_proto::admin::{self, HubRequest};
-use rookery_shard::worker_api::ClientsAsked;
+use rookery_query::clients::HubCommand;
 use rookery_webpubsub::events::{SYSTEM_EVENTS, handler_url};
 use rookery_webpubsub::names::{GROUP_RULE, HUB_RULE, broker_of, is_event, is_group, is_hub};
 use rookery_webpubsub::rest::is_mqtt;
@@ -174,8 +174,11 @@ pub async fn token(call: Call, r: admin::HubTokenRequest) -> ApiResult<admin::Hu
 pub async fn refusals(call: Call, r: HubRequest) -> ApiResult<admin::HubRefusals> {
     let target = HubRef::parse(&r.namespace, &r.hub)?;
     let caller = call.read(Access::VIEWER).await?;
-    let (found, absent) = caller.ask_nodes(ClientsAsked::Hub(ask_for_refusals(target.find(&caller)?.broker))).await;
-    let refusals = refusals_in(&found.hub).into_iter().map(|mut refusal| {
+    let command = HubCommand::prompt(ask_for_refusals(target.find(&caller)?.broker));
+    let replies = caller.queries.ask_all(caller.live_nodes(), command).await;
+    let absent = caller.node_names(replies.silent);
+    let reports: Vec<_> = replies.by_node.into_values().collect();
+    let refusals = refusals_in(&reports).into_iter().map(|mut refusal| {
         if caller.is_viewer() {
             refusal.hide_answer();
         }

@@ -7,7 +7,6 @@ mod trial;
 
 use std::sync::Arc;
 
-use futures_util::future::join_all;
 use rookery_base::ids::{IngestId, NodeId};
 use rookery_ingest::view::View;
 use rookery_metadata::{
@@ -15,6 +14,7 @@ use rookery_metadata::{
     Name, Outputs, ViewVersion,
 };
 use rookery_proto::ingest::{self, ChangeIngestRequest, IngestRequest};
+use rookery_query::status::IngestStatus;
 
 use self::keys::NewKey;
 use crate::api::parse::{BrokerRef, name_in};
@@ -62,12 +62,9 @@ pub async fn describe(call: Call, r: IngestRequest) -> ApiResult<ingest::Ingest>
 
 async fn progress_of_nodes(caller: &Caller, record: &Ingest) -> Vec<ingest::NodeProgress> {
     let hides_errors = caller.is_viewer() && matches!(record.settings.destination, Destination::Bucket(_));
-    let ask = |node: NodeId| async move {
-        let port = caller.cluster.ingests().filter(|_| caller.state.live_set().contains_key(&node));
-        let mut progress = match port {
-            Some(port) => port.progress(node, record.id).await,
-            None => None,
-        };
+    let mut replies = caller.queries.ask_all(caller.live_nodes(), IngestStatus(record.id)).await;
+    let of_node = |node: NodeId| {
+        let mut progress = replies.by_node.remove(&node);
         if let Some(progress) = progress.as_mut().filter(|_| hides_errors) {
             let errors = progress.rebuild.iter_mut().map(|it| &mut it.error).chain([&mut progress.error]);
             errors.filter(|error| !error.is_empty()).for_each(|error| HIDDEN_ERROR.clone_into(error));
@@ -75,8 +72,7 @@ async fn progress_of_nodes(caller: &Caller, record: &Ingest) -> Vec<ingest::Node
         ingest::NodeProgress { node: caller.node_name(node), progress }
     };
     // A node that is down may have a backlog too, so it is shown.
-    let nodes: Vec<NodeId> = caller.state.nodes().map(|node| node.id).collect();
-    join_all(nodes.into_iter().map(ask)).await
+    caller.state.nodes().map(|node| node.id).map(of_node).collect()
 }
 
 pub async fn update(call: Call, r: ChangeIngestRequest) -> ApiResult<ingest::Ingest> {

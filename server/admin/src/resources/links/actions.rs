@@ -8,7 +8,7 @@ use rookery_base::ids::{BrokerId, LinkId};
 use rookery_edge::outbound::without_secrets;
 use rookery_metadata::{CommandBody, Direction, Link, LinkChange, LinkTraffic, Name, Remote};
 use rookery_proto::admin::{self, CreateLinkRequest, LinkRequest, UpdateLinkRequest};
-use rookery_shard::worker_api::{ClientsAsked, LinkProgress, SeenLink};
+use rookery_query::status::{LinkProgress, LinkStatus, SeenLink};
 
 use self::server::{VERSIONS, server};
 use crate::api::filters::check_queued;
@@ -150,11 +150,11 @@ struct Seen {
 
 impl Seen {
     async fn ask(caller: &Caller, broker: BrokerId) -> Self {
-        // Without any, the cluster may have nodes that do not know the question.
         let has_any = caller.state.links_of(broker).next().is_some();
-        let (found, absent) =
-            if has_any { caller.ask_nodes(ClientsAsked::Links(broker)).await } else { <_>::default() };
-        Self { links: found.links, all_answered: absent.is_empty() }
+        let nodes = if has_any { caller.live_nodes() } else { Vec::new() };
+        let replies = caller.queries.ask_all(nodes, LinkStatus(broker)).await;
+        let links: Vec<_> = replies.by_node.into_values().flatten().collect();
+        Self { links, all_answered: replies.silent.is_empty() }
     }
 
     fn of(&self, link: &Link) -> Option<&SeenLink> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use rookery_base::ids::{BrokerId, PushId};
 use rookery_metadata::{CommandBody, Name, Push, PushChange, PushPatch, PushTarget};
 use rookery_proto::admin::{self, PushSubscription, PushSubscriptionRequest};
-use rookery_shard::worker_api::{ClientsAsked, PushProgress};
+use rookery_query::status::{PushProgress, PushStatus};
 
 use crate::api::filters::check_selection;
 use crate::api::headers::{header_names, headers_after_move, headers_change};
@@ -149,14 +149,15 @@ struct Seen {
 
 /// Asks the nodes how the broker's subscriptions go.
 async fn progress(caller: &Caller, broker: BrokerId) -> impl Fn(&Push) -> Seen {
-    // Without any, the cluster may have nodes that do not know the question.
     let has_any = caller.state.pushes_of(broker).next().is_some();
-    let (found, absent) = if has_any { caller.ask_nodes(ClientsAsked::Pushes(broker)).await } else { <_>::default() };
+    let nodes = if has_any { caller.live_nodes() } else { Vec::new() };
+    let replies = caller.queries.ask_all(nodes, PushStatus(broker)).await;
+    let pushes: Vec<_> = replies.by_node.into_values().flatten().collect();
     move |push: &Push| {
-        let seen = found.pushes.iter().filter(|seen| seen.id == push.id).max_by_key(|seen| seen.progress.subscribed);
+        let seen = pushes.iter().filter(|seen| seen.id == push.id).max_by_key(|seen| seen.progress.subscribed);
         let (node, progress) =
             seen.map(|seen| (caller.node_name(seen.node), seen.progress.clone())).unwrap_or_default();
-        Seen { node, progress, all_answered: absent.is_empty() }
+        Seen { node, progress, all_answered: replies.silent.is_empty() }
     }
 }
 

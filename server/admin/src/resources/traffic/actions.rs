@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use rookery_proto::admin;
+use rookery_query::requests::History;
 use rookery_shard::worker_api::{ClientsAsked, Counters, Flow, SAMPLERS_OF_BROKER, SampleWanted, Totals, TrafficAsked};
 
 use super::history::INTERVAL_S;
@@ -67,7 +68,7 @@ pub async fn sample(call: Call, r: admin::SampleRequest) -> ApiResult<admin::Sam
 
 pub async fn history(call: Call, _: admin::HistoryRequest) -> ApiResult<admin::HistoryReply> {
     let caller = call.read(Access::VIEWER.of_cluster().local()).await?;
-    let (answers, absent) = caller.ask_each(|node| caller.cluster.history(node)).await;
+    let (answers, absent) = caller.ask_each(History).await;
     let nodes = answers.into_iter().map(|(node, totals)| {
         let series = |value: fn(&Totals) -> u64| totals.iter().map(value).collect();
         admin::NodeHistory {

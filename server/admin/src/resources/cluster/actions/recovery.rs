@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures_util::future::join_all;
 use rookery_base::consensus::LogEnd;
 use rookery_base::ids::{CellId, GroupId, NodeId};
 use rookery_metadata::{CommandBody, Lease, Maintenance, RecoveryStep, State};
 use rookery_proto::admin;
+use rookery_query::requests::LogEnds;
 
 use super::{OPERATOR, REMOVAL};
 use crate::api::health::{Seen, numbered};
@@ -57,14 +57,15 @@ async fn plan(caller: &Caller, names: &[String]) -> ApiResult<(BTreeSet<NodeId>,
         return Err(refusal(format!("node {} has a lease, so it is not lost", live.name)));
     }
     let mut logs = Vec::new();
-    for (node, ends) in others.iter().zip(join_all(others.iter().map(|it| caller.cluster.log_ends(it.id))).await) {
+    let mut replies = caller.queries.ask_all(others.iter().map(|it| it.id).collect(), LogEnds).await;
+    for node in others {
         let silent = || {
             format!(
                 "node {} does not answer for all its replicas, and may have the newest: start it and wait, or name it too",
                 node.name
             )
         };
-        logs.push((node.id, ends.ok_or_else(|| refusal(silent()))?));
+        logs.push((node.id, replies.by_node.remove(&node.id).ok_or_else(|| refusal(silent()))?));
     }
     let sources = sources(&caller.state, &lost, &logs).map_err(refusal)?;
     Ok((lost, sources))

@@ -6,6 +6,7 @@ use rookery_base::ids::NodeId;
 use rookery_base::limits::LEASE;
 use rookery_metadata::{CommandBody, Lease, Maintenance, Undelivered};
 use rookery_proto::admin;
+use rookery_query::requests::IngestBacklog;
 use tokio::time::{sleep, timeout};
 
 use super::{OPERATOR, REMOVAL, backlog, node_is_named};
@@ -68,7 +69,7 @@ async fn backlog_while_live(caller: &Caller, node: NodeId) -> Option<Vec<Undeliv
     let mut views = caller.service().watch();
     let answer = async {
         loop {
-            if let Some(backlog) = caller.cluster.backlog(node).await {
+            if let Some(backlog) = caller.queries.ask(node, IngestBacklog).await {
                 return backlog;
             }
             sleep(ASK_AGAIN).await;
@@ -89,7 +90,7 @@ async fn waits_for(caller: &Caller, node: NodeId) -> String {
     }
     match view.leaving().find(|(of, _)| *of == node).map_or(0, |(_, groups)| groups.len()) {
         0 if view.must_deliver(node) => {
-            let what = match caller.cluster.backlog(node).await.filter(|it| !it.is_empty()) {
+            let what = match caller.queries.ask(node, IngestBacklog).await.filter(|it| !it.is_empty()) {
                 Some(backlog) => backlog::in_words(&view, &backlog).join("; "),
                 None => "it has not confirmed that its ingests have delivered everything".to_owned(),
             };

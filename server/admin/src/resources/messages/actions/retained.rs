@@ -70,7 +70,7 @@ async fn page(
     let mut nodes = Vec::from_iter(state.live_in(state.cell_of(broker)));
     nodes.sort_by_key(|node| *node != caller.cluster.me());
     for node in nodes.into_iter().take(TRIES) {
-        let (found, _) = caller.cluster.clients(vec![node], ClientsAsked::Traffic(asked.clone())).await;
+        let (found, _) = caller.queries.clients(vec![node], ClientsAsked::Traffic(asked.clone())).await;
         if let Some((found, next)) = found.traffic.retained {
             let next = URL_SAFE_NO_PAD.encode(next.and_then(|it| serde_json::to_vec(&it).ok()).unwrap_or_default());
             return Ok(admin::ListRetainedReply { messages: found.iter().filter_map(message).collect(), next });

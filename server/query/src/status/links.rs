@@ -2,9 +2,15 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use rookery_base::clock::UnixMillis;
-use rookery_base::ids::{LinkId, NodeId};
+use rookery_base::ids::{BrokerId, LinkId, NodeId};
+use rookery_proto::control::clients_request::Asked;
 use serde::{Deserialize, Serialize};
+use tonic::Status;
+
+use crate::numbered::decode;
+use crate::{Peer, Query, clients};
 
 /// A link that a node runs. Fields are only ever appended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,4 +51,21 @@ pub struct LinkCounts {
     pub refused: u64,
     /// Left out, because they have been at their destination before.
     pub looped: u64,
+}
+
+/// The links of a broker that the node runs. While one moves, two nodes may name it.
+#[derive(Clone)]
+pub struct LinkStatus(pub BrokerId);
+
+impl Query for LinkStatus {
+    type Reply = Vec<SeenLink>;
+
+    fn broker(&self) -> Option<BrokerId> {
+        Some(self.0)
+    }
+
+    async fn send(self, to: Peer<'_>) -> Result<Self::Reply, Status> {
+        let response = clients::call(to, Asked::Links(Bytes::copy_from_slice(&self.0.0.to_be_bytes()))).await?;
+        response.links.iter().map(|link| decode(link)).collect()
+    }
 }

@@ -1,43 +1,16 @@
-//! Questions of administrators about the clients of another node: the call, and its encoding.
-
-use std::time::Duration;
+//! The protobuf form of queries about clients, and of their replies.
 
 use bytes::Bytes;
 use rookery_base::clock::UnixMillis;
-use rookery_base::ids::{Epoch, NodeId, PushId};
-use rookery_base::limits::MAX_GRPC_MESSAGE_BYTES;
-use rookery_net::{Purpose, SharedPeers};
+use rookery_base::ids::{Epoch, NodeId};
+use rookery_cluster::control::broker_from_wire;
 use rookery_proto::control as wire;
 use rookery_proto::control::clients_request::Asked;
-use rookery_proto::control::control_client::ControlClient as Client;
 use rookery_shard::worker_api::{
-    ClientKey, ClientsAsked, ClientsFound, ClientsWanted, EndedConnection, Kicked, KickedSession, PushProgress,
-    SeenClient, SeenConnection, SeenPush, TraceWanted, TracedStep,
+    ClientKey, ClientsAsked, ClientsFound, ClientsWanted, EndedConnection, Kicked, KickedSession, SeenClient,
+    SeenConnection, TraceWanted, TracedStep,
 };
-use tonic::{Request, Status};
-
-use super::ControlError;
-use super::grpc::broker_from_wire;
-
-/// Asks `node` about its clients.
-///
-/// # Errors
-/// The node does not answer in time, or runs a version without this call.
-pub async fn clients_of(
-    peers: &SharedPeers,
-    node: NodeId,
-    asked: &ClientsAsked,
-    within: Duration,
-) -> Result<ClientsFound, ControlError> {
-    let channel = peers.channel(node, Purpose::Control).ok_or(ControlError::Unreachable)?;
-    let mut client = Client::new(channel).max_decoding_message_size(MAX_GRPC_MESSAGE_BYTES);
-    let failed = |status: Status| ControlError::Status(status.message().to_owned());
-    match tokio::time::timeout(within, client.clients(Request::new(asked_to_wire(asked)))).await {
-        Ok(Ok(answer)) => found_from_wire(node, answer.into_inner()).map_err(failed),
-        Ok(Err(status)) => Err(failed(status)),
-        Err(_) => Err(ControlError::Unreachable),
-    }
-}
+use tonic::Status;
 
 fn name_to_wire((broker, client): &ClientKey) -> wire::ClientName {
     wire::ClientName { broker: Bytes::copy_from_slice(&broker.0.to_be_bytes()), client: client.to_string() }
@@ -48,8 +21,8 @@ fn name_from_wire(name: Option<wire::ClientName>) -> Result<ClientKey, Status> {
     Ok((broker_from_wire(&name.broker)?, name.client.into()))
 }
 
-pub(super) fn asked_to_wire(asked: &ClientsAsked) -> wire::ClientsRequest {
-    let asked = match asked {
+pub(super) fn asked_to_wire(asked: &ClientsAsked) -> Asked {
+    match asked {
         ClientsAsked::List(wanted) => Asked::List(wire::ListedClients {
             brokers: wanted.brokers.iter().map(|broker| Bytes::copy_from_slice(&broker.0.to_be_bytes())).collect(),
             prefix: wanted.prefix.to_string(),
@@ -70,19 +43,15 @@ pub(super) fn asked_to_wire(asked: &ClientsAsked) -> wire::ClientsRequest {
             broker: Bytes::copy_from_slice(&broker.0.to_be_bytes()),
             topic: topic.to_string(),
         }),
-        ClientsAsked::Pushes(broker) => Asked::Pushes(Bytes::copy_from_slice(&broker.0.to_be_bytes())),
         ClientsAsked::Traffic(asked) => {
             Asked::Traffic(postcard::to_extend(asked, Vec::new()).unwrap_or_default().into())
         }
-        ClientsAsked::Hub(order) => Asked::Hub(order.clone()),
         ClientsAsked::Partitions(broker) => Asked::Partitions(Bytes::copy_from_slice(&broker.0.to_be_bytes())),
-        ClientsAsked::Links(broker) => Asked::Links(Bytes::copy_from_slice(&broker.0.to_be_bytes())),
-    };
-    wire::ClientsRequest { asked: Some(asked) }
+    }
 }
 
-pub(super) fn asked_from_wire(request: wire::ClientsRequest) -> Result<ClientsAsked, Status> {
-    Ok(match request.asked {
+pub(super) fn asked_from_wire(asked: Option<Asked>) -> Result<ClientsAsked, Status> {
+    Ok(match asked {
         Some(Asked::List(list)) => ClientsAsked::List(ClientsWanted {
             brokers: list.brokers.iter().map(|broker| broker_from_wire(broker)).collect::<Result<_, _>>()?,
             prefix: list.prefix.into(),
@@ -100,14 +69,11 @@ pub(super) fn asked_from_wire(request: wire::ClientsRequest) -> Result<ClientsAs
         Some(Asked::Receivers(wanted)) => {
             ClientsAsked::Receivers { broker: broker_from_wire(&wanted.broker)?, topic: wanted.topic.into() }
         }
-        Some(Asked::Pushes(broker)) => ClientsAsked::Pushes(broker_from_wire(&broker)?),
         Some(Asked::Partitions(broker)) => ClientsAsked::Partitions(broker_from_wire(&broker)?),
-        Some(Asked::Links(broker)) => ClientsAsked::Links(broker_from_wire(&broker)?),
         Some(Asked::Traffic(asked)) => ClientsAsked::Traffic(
             postcard::from_bytes(&asked).map_err(|_| Status::invalid_argument("the question is malformed"))?,
         ),
-        Some(Asked::Hub(order)) => ClientsAsked::Hub(order),
-        None => return Err(Status::invalid_argument("the request is of a kind that this version does not know")),
+        _ => return Err(Status::invalid_argument("the request is of a kind that this version does not know")),
     })
 }
 
@@ -126,8 +92,6 @@ pub(super) fn found_to_wire(found: ClientsFound) -> wire::ClientsResponse {
         .into(),
         steps: found.steps.into_iter().map(step_to_wire).collect(),
         missed: found.missed,
-        pushes: found.pushes.into_iter().map(push_to_wire).collect(),
-        hub: found.hub,
         // Writing to a vector cannot fail.
         partitions: found
             .partitions
@@ -136,11 +100,11 @@ pub(super) fn found_to_wire(found: ClientsFound) -> wire::ClientsResponse {
             .map(Bytes::from)
             .collect(),
         traffic: postcard::to_extend(&found.traffic, Vec::new()).unwrap_or_default().into(),
-        links: found.links.iter().flat_map(|it| postcard::to_extend(it, Vec::new())).map(Bytes::from).collect(),
+        ..wire::ClientsResponse::default()
     }
 }
 
-fn found_from_wire(node: NodeId, answer: wire::ClientsResponse) -> Result<ClientsFound, Status> {
+pub(super) fn found_from_wire(node: NodeId, answer: wire::ClientsResponse) -> Result<ClientsFound, Status> {
     let session = match answer.session() {
         wire::KickedSession::None => KickedSession::None,
         wire::KickedSession::Kept => KickedSession::Kept,
@@ -148,8 +112,7 @@ fn found_from_wire(node: NodeId, answer: wire::ClientsResponse) -> Result<Client
         wire::KickedSession::Ended => KickedSession::Ended,
     };
     let partitions: Result<_, _> = answer.partitions.iter().map(|it| postcard::from_bytes(it)).collect();
-    let traffic = if answer.traffic.is_empty() { Ok(<_>::default()) } else { postcard::from_bytes(&answer.traffic) };
-    let links: Result<_, _> = answer.links.iter().map(|it| postcard::from_bytes(it)).collect();
+    let traffic = postcard::from_bytes(&answer.traffic);
     Ok(ClientsFound {
         clients: answer.clients.into_iter().map(|one| client_from_wire(node, one)).collect::<Result<_, _>>()?,
         up_to: answer.up_to.map(|name| name_from_wire(Some(name))).transpose()?,
@@ -157,36 +120,9 @@ fn found_from_wire(node: NodeId, answer: wire::ClientsResponse) -> Result<Client
         kicked: Kicked { disconnected: answer.disconnected, session },
         steps: answer.steps.into_iter().map(|step| step_from_wire(node, step)).collect(),
         missed: answer.missed,
-        pushes: answer.pushes.into_iter().map(|push| push_from_wire(node, push)).collect::<Result<_, _>>()?,
-        hub: answer.hub,
         partitions: partitions.map_err(|_| Status::invalid_argument("a partition of a queue is malformed"))?,
         traffic: traffic.map_err(|_| Status::invalid_argument("the traffic is malformed"))?,
-        links: links.map_err(|_| Status::invalid_argument("a link is malformed"))?,
     })
-}
-
-fn push_to_wire(push: SeenPush) -> wire::PushRecord {
-    let PushProgress { subscribed, failures, backlog, lag, delivered_on, error } = push.progress;
-    let (error_on, error) = error.unzip();
-    wire::PushRecord {
-        id: Bytes::copy_from_slice(&push.id.0.to_be_bytes()),
-        subscribed,
-        failures,
-        backlog,
-        lag_ms: u64::try_from(lag.as_millis()).unwrap_or(u64::MAX),
-        delivered_on: delivered_on.map(|at| at.0),
-        error_on: error_on.map(|at| at.0),
-        error: error.unwrap_or_default(),
-    }
-}
-
-fn push_from_wire(node: NodeId, push: wire::PushRecord) -> Result<SeenPush, Status> {
-    let wire::PushRecord { id, subscribed, failures, backlog, lag_ms, delivered_on, error_on, error } = push;
-    let id = id[..].try_into().map_err(|_| Status::invalid_argument("the ID of a push subscription is malformed"))?;
-    let (lag, delivered_on) = (Duration::from_millis(lag_ms), delivered_on.map(UnixMillis));
-    let error = error_on.map(|at| (UnixMillis(at), error));
-    let progress = PushProgress { subscribed, failures, backlog, lag, delivered_on, error };
-    Ok(SeenPush { id: PushId(u128::from_be_bytes(id)), node, progress })
 }
 
 fn step_to_wire(step: TracedStep) -> wire::TracedStep {
@@ -304,14 +240,12 @@ mod tests {
             }),
             ClientsAsked::Trace(TraceWanted { trace: 8, broker: client.0, client: None, filter: None }),
             ClientsAsked::Receivers { broker: client.0, topic: "a".into() },
-            ClientsAsked::Pushes(client.0),
             ClientsAsked::Partitions(client.0),
-            ClientsAsked::Links(client.0),
             ClientsAsked::Traffic(rookery_shard::worker_api::TrafficAsked::Counters(Some(vec![client.0]))),
         ] {
-            assert_eq!(asked_from_wire(asked_to_wire(&asked)).ok(), Some(asked));
+            assert_eq!(asked_from_wire(Some(asked_to_wire(&asked))).ok(), Some(asked));
         }
-        assert!(asked_from_wire(wire::ClientsRequest::default()).is_err());
+        assert!(asked_from_wire(None).is_err());
 
         let connection = SeenConnection {
             from: "[::1]:9".parse().unwrap(),
@@ -342,7 +276,6 @@ mod tests {
             why: "left".into(),
         };
         let found = ClientsFound {
-            hub: vec![Bytes::from_static(b"a report")],
             clients: vec![away.clone(), SeenClient { connection: Some(connection), ..away }],
             up_to: Some(client),
             ended: vec![ended.clone(), EndedConnection { reason: None, ..ended }],
@@ -358,24 +291,7 @@ mod tests {
             }],
             missed: 4,
             traffic: rookery_shard::worker_api::SeenTraffic { retained: Some(<_>::default()), ..<_>::default() },
-            links: vec![rookery_shard::worker_api::SeenLink {
-                id: rookery_base::ids::LinkId(8),
-                node: NodeId(3),
-                progress: <_>::default(),
-            }],
             partitions: vec![rookery_shard::worker_api::SeenPartition { number: 3, next: 9, ..<_>::default() }],
-            pushes: vec![SeenPush {
-                id: PushId(u128::MAX - 2),
-                node: NodeId(3),
-                progress: PushProgress {
-                    subscribed: true,
-                    failures: 1,
-                    backlog: 2,
-                    lag: Duration::from_millis(3),
-                    delivered_on: Some(UnixMillis(4)),
-                    error: Some((UnixMillis(5), "late".into())),
-                },
-            }],
         };
         assert_eq!(found_from_wire(NodeId(3), found_to_wire(found.clone())).ok(), Some(found));
     }

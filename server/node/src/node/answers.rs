@@ -1,0 +1,119 @@
+//! This node's handler for each query.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use rookery_base::blocking::spawn_blocking;
+use rookery_base::consensus::{Consensus as _, LogEnd};
+use rookery_base::ids::{CellId, GroupId};
+use rookery_cluster::control::await_everywhere;
+use rookery_query::Handlers;
+use rookery_query::clients::HubCommand;
+use rookery_query::requests::{
+    AwaitApplied, AwaitServing, CopyMetadata, CopyRetained, History, HookStatus, IngestBacklog, LogEnds, Refusals,
+    RetainedPart, SetQueue,
+};
+use rookery_query::status::{IngestStatus, LinkStatus, NodeStatus, PushStatus};
+use rookery_shard::worker_api::ClientsAsked;
+
+use super::admin::Admin;
+use super::cells::Cells;
+use super::clients;
+use super::services::NodeServices;
+use crate::lifecycle::backup;
+
+/// Pause between two checks whether this node serves its home.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+pub fn handlers(admin: &Arc<Admin>) -> Handlers {
+    let Admin { cells, features, links, .. } = &**admin;
+    let mut table = Handlers::default();
+    table.add(links, async |links, _, NodeStatus| Some(links.report()));
+    table.add(cells, async |cells, _, asked: ClientsAsked| clients::here(&cells, asked).await);
+    table.add(features, async |features, _, PushStatus(broker)| Some(features.push.answer(broker)));
+    table.add(features, async |features, _, LinkStatus(broker)| Some(features.links.answer(broker)));
+    table.add(features, async |features, _, IngestStatus(id)| features.ingest.own_progress(id).await);
+    table.add(features, async |features, _, command: HubCommand| features.hubs.answer(command.bytes).await);
+    table.add_numbered(features, async |features, _, IngestBacklog| features.ingest.backlog(false).await);
+    table.add_numbered(features, async |features, _, History| Some(features.history.lock().totals()));
+    table.add_numbered(features, async |features, _, HookStatus(broker)| Some(features.activity.of(broker)));
+    table
+        .add_numbered(cells, async |cells, _, Refusals(filter)| Some(cells.cluster().admission.refusals.list(&filter)));
+    table.add_numbered(admin, log_ends);
+    table.add_numbered(admin, await_serving);
+    table.add_numbered(cells, await_applied);
+    table.add_numbered(cells, copy_metadata);
+    table.add_numbered(cells, copy_retained);
+    table.add_numbered(cells, set_queue);
+    table
+}
+
+async fn log_ends(admin: Arc<Admin>, _: CellId, _: LogEnds) -> Option<BTreeMap<GroupId, LogEnd>> {
+    let view = admin.metadata.read().await.ok()?;
+    let mut held = view.groups_of(admin.node).map(|group| admin.groups.status(group));
+    if held.any(|status| !status.replica || status.stopped.is_some()) {
+        return None;
+    }
+    Some(view.groups().filter_map(|group| Some((group, admin.groups.log_end(group)?))).collect())
+}
+
+fn serving(cells: &Cells, home: CellId) -> Option<Arc<NodeServices>> {
+    cells.get(home).filter(|services| services.serves())
+}
+
+/// Waits until the caller gives up.
+async fn await_serving(admin: Arc<Admin>, home: CellId, AwaitServing(index): AwaitServing) -> Option<()> {
+    let has_all =
+        |services: Arc<NodeServices>| services.metadata.view().applied() >= index && services.store.complete();
+    let lacks_leader = || admin.links.shards.unserved().iter().any(|shard| shard.cell() == home);
+    while !serving(&admin.cells, home).is_some_and(has_all) || lacks_leader() {
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+    Some(())
+}
+
+/// A node that registers during the wait may get its metadata from one that lacks the change. So this ends only after a
+/// wait in which no node has registered.
+async fn await_applied(cells: Arc<Cells>, home: CellId, AwaitApplied(index): AwaitApplied) -> Option<()> {
+    let services = cells.get(home)?;
+    let mut confirmed = Vec::new();
+    loop {
+        services.metadata.leases(home).read().await.ok()?;
+        let live = services.meta.live();
+        if live.iter().all(|incarnation| confirmed.contains(incarnation)) {
+            return Some(());
+        }
+        await_everywhere(services.node, &services.meta, &services.calls, &*services, index).await.ok()?;
+        confirmed = live;
+    }
+}
+
+async fn copy_metadata(
+    cells: Arc<Cells>,
+    home: CellId,
+    CopyMetadata(known): CopyMetadata,
+) -> Option<(Duration, Option<Bytes>)> {
+    // The order matters: the view must be at least as new as the lease and the contact say.
+    let services = serving(&cells, home)?;
+    let lost_for = services.contact.lost_for(services.clock.now());
+    let view = services.metadata.view();
+    let snapshot = spawn_blocking(move || (view.last_command() > known).then(|| view.snapshot())).await.ok()?;
+    Some((lost_for, snapshot))
+}
+
+async fn copy_retained(
+    cells: Arc<Cells>,
+    home: CellId,
+    CopyRetained(broker, after): CopyRetained,
+) -> Option<RetainedPart> {
+    let services = serving(&cells, home).filter(|services| services.store.complete())?;
+    backup::read_retained(&services.store, broker, after).await.ok()
+}
+
+async fn set_queue(cells: Arc<Cells>, home: CellId, SetQueue(queue, as_of): SetQueue) -> Option<()> {
+    let services = serving(&cells, home)?;
+    services.metadata.wait_applied(as_of).await.ok()?;
+    services.feeds.get()?.set_queue(&queue, as_of).await.then_some(())
+}
