@@ -1,22 +1,22 @@
-//! What releases have written. Users have these bytes on their disks, so nothing here changes when a record gets a
+//! What releases have written. Users have these bytes on their disks, so only `added` changes when a record gets a
 //! field. `tests/released.rs` compares them with the bytes of 0.1.0.
 
+mod added;
 mod layouts;
 mod snapshot;
+#[cfg(test)]
+mod tests;
 
+use self::added::ADDED;
 pub(super) use self::layouts::members;
 pub(super) use self::snapshot::{read_snapshot, write_snapshot};
 use super::encoding::Release;
 
-/// The fields and variants that each release after 0.1.0 has added, as far as commands carry them. The version of the
-/// program brings all others.
-const ADDED: &[(Release, &[&str])] =
-    &[(Release([0, 2, 0]), &["BrokerSettings.client_auth", "BrokerSettings.hook", "BrokerSettings.login"])];
-
 /// The first release that knows a field or variant which [`members`] does not list.
 pub(super) fn since((of, variant): (&str, &str), member: &str) -> Release {
-    let path = if variant.is_empty() { format!("{of}.{member}") } else { format!("{of}.{variant}.{member}") };
-    let listed = ADDED.iter().find(|(_, added)| added.contains(&path.as_str()));
+    let wanted = if variant.is_empty() { of } else { &format!("{of}::{variant}") };
+    let has_member = |(name, added): &(&str, &str)| *name == wanted && added.split(' ').any(|it| it == member);
+    let listed = ADDED.iter().find(|(_, types)| types.iter().any(has_member));
     listed.map_or_else(Release::own, |(release, _)| *release)
 }
 

@@ -1,0 +1,72 @@
+//! The fields and variants that each release after 0.1.0 has added. A test fails if one is missing.
+//!
+//! A command that sets one of them needs that release on every node. So a new one goes under the version in
+//! `Cargo.toml`, and the list of a published release changes only when something is renamed.
+
+use super::Release;
+
+/// For each release: a struct, an enum or an `Enum::Variant`, and its new members with spaces between them.
+pub(super) const ADDED: &[(Release, &[(&str, &str)])] = &[(Release([0, 2, 0]), IN_0_2_0)];
+
+const IN_0_2_0: &[(&str, &str)] = &[
+    ("AccessChange", "CreateUser DeleteUser List PatchRules PutUsers RemoveLists SetRules UpdateUser"),
+    (
+        "AccessPatch",
+        "admits_version_1 anonymous certificate_topics certificates_are_users drops_forbidden shares_sessions \
+         trusts_proxy user_topics",
+    ),
+    (
+        "AccessRules",
+        "admits_version_1 anonymous certificate_topics certificates_are_users drops_forbidden shares_sessions \
+         trusts_proxy user_topics",
+    ),
+    ("Anonymous", "topics with_any_name"),
+    ("ApiToken", "grant last_used"),
+    ("AuthType", "Either"),
+    ("Broker", "past_lifetime"),
+    ("BrokerHome", "cut_off_s region served_cut_off survives_region"),
+    ("BrokerLimits", "queue_age_s queue_full queued_bytes queued_messages"),
+    ("BrokerPatch", "cut_off_s on_publish_headers"),
+    ("BrokerSettings", "client_auth home hook login on_publish_headers"),
+    ("CommandBody", "Access Home Link Maintenance Queue"),
+    ("Direction", "Both In Out"),
+    ("Drain", "rate until_restart"),
+    ("Entry", "Access Link Queue"),
+    ("Grace", "Seconds Unlimited"),
+    ("Grant", "client_prefix"),
+    ("HomeChange", "Enrol HasRetained"),
+    ("HubChange::Create", "session_expiry"),
+    ("HubChange::ReplaceKey", "others"),
+    ("Link", "broker created_on id modified_on name paused remote traffic"),
+    ("LinkChange", "Create Delete Reseal SetPaused SetServer"),
+    ("LinkChange::Create", "broker id name remote traffic"),
+    ("LinkChange::Delete", "broker name"),
+    ("LinkChange::Reseal", "broker id new old"),
+    ("LinkChange::SetPaused", "broker name paused"),
+    ("LinkChange::SetServer", "broker id server"),
+    ("LinkTraffic", "direction filter local_prefix qos remote_prefix"),
+    ("ListHead", "is_verified issued issuer next_update series url"),
+    ("ListPart", "added head is_refresh removed"),
+    ("LoginAlgorithm", "Es384 Ps256 Rsa"),
+    ("LoginRules", "any_client_id headers"),
+    ("Maintenance", "DeclareDead Drain LeaveAfterDelivery Recovery Replication Undrain"),
+    ("NamedQueue", "broker created_on filter id keep_s name partition_bytes partitions purges"),
+    ("PushPatch", "headers"),
+    ("PushTarget", "headers"),
+    ("QueueChange", "Create Delete Purge"),
+    ("QueueChange::Create", "broker filter id keep_s name partition_bytes partitions"),
+    ("QueueChange::Delete", "broker name"),
+    ("QueueChange::Purge", "broker name"),
+    ("RecoveryStep", "Begin Recovered Restarted"),
+    ("RecoveryStep::Begin", "lost sources"),
+    ("Remote", "Broker Server"),
+    ("RemoteServer", "ca certificate client_id is_mqtt_311 secrets url user_name"),
+    ("Replication", "grace replicas"),
+    ("RulesChange", "ResealHeaders"),
+    ("RulesChange::ResealHeaders", "broker new old"),
+    ("SecretHeaders", "names sealed"),
+    ("TokenRules", "other_issuers"),
+    ("TopicRules", "deny publish subscribe"),
+    ("User", "hash topics"),
+    ("WhenFull", "DropNewest DropOldest Refuse"),
+];
