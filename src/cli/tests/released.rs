@@ -12,9 +12,10 @@ use super::Cli;
 
 /// What each release had. Metrics, routes and the fields of `dev --output json` need a running node, so tests/real checks
 /// them.
-const RELEASED: [&str; 2] = [
+const RELEASED: [&str; 3] = [
     include_str!("../../../tests/real/released/0.0.1/surface.json"),
     include_str!("../../../tests/real/released/0.1.0/surface.json"),
+    include_str!("../../../tests/real/released/0.2.0/surface.json"),
 ];
 
 #[test]
@@ -58,7 +59,8 @@ fn add_api(found: &mut BTreeSet<String>) {
             found.insert(format!("proto {}", service.name()));
             found.extend(service.method.iter().map(|method| {
                 let (request, reply) = (own_name(method.input_type()), own_name(method.output_type()));
-                format!("proto {}.{}({request}) {reply}", service.name(), method.name())
+                let stream = if method.server_streaming() { "stream " } else { "" };
+                format!("proto {}.{}({request}) {stream}{reply}", service.name(), method.name())
             }));
         }
         for message in &file.message_type {

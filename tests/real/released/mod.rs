@@ -1,21 +1,28 @@
 //! This release opens the data of each earlier one. In each folder of `released/`, `data.tar.gz` is a data folder that
 //! the release's `rookery dev` wrote, `expect.json` lists the content, and `surface.json` lists the commands, settings and
-//! other names that its users could use.
+//! other names that its users could use. From 0.1.0 on, the archive also has a backup with the same content.
 
+mod archive;
+
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::dev::Cluster;
-use crate::dev::until;
 use rookery_broker::mqtt::codec::{QoS, ReasonCode};
+use rookery_edge::client::{Client, Options};
 use serde_json::Value;
 use tokio::process::Command;
 
+use crate::dev::{Cluster, until};
 use crate::features::ingest::{http, post};
-use crate::harness::{PROGRAM, connect, folder, free_address, get, next_message, output, refusal, split, start_in};
+use crate::harness::{
+    PROGRAM, connect, folder, free_address, get, json_of, next_message, output, refusal, split, start_in,
+};
 use crate::mqtt::sessions::session;
 
 const NODES: [u64; 3] = [1, 2, 3];
+/// How many messages each stored queue has.
+const QUEUED: usize = 30;
 
 fn released(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/real/released").join(name)
@@ -29,14 +36,19 @@ fn read_json(name: &str) -> Value {
     json(&fs::read_to_string(released(name)).expect("reads"))
 }
 
+/// Unpacks the data of `release` into `base`, and returns the folder for `rookery dev`.
+fn unpack(release: &str, base: &Path) -> PathBuf {
+    let data = base.join("data");
+    archive::unpack(&released(&format!("{release}/data.tar.gz")), &data);
+    choose_free_ports(&data, base);
+    data
+}
+
 /// Opens the data of `release`, and runs `check` on the cluster with the release's `expect.json`. The nodes start a year
 /// after the data was written, so their certificates have ended meanwhile.
 async fn opens_a_year_later(release: &str, check: impl AsyncFnOnce(&Cluster, &Value)) {
     let base = folder();
-    let (archive, data) = (released(&format!("{release}/data.tar.gz")), base.join("data"));
-    fs::create_dir_all(&data).expect("is made");
-    output(Command::new("python3").args(["-m", "tarfile", "-e"]).args([&archive, &data])).await;
-    choose_free_ports(&data, &base);
+    let data = unpack(release, &base);
     let certificates = || NODES.map(|node| fs::read(data.join(format!("node-{node}/pki/node.crt"))).expect("reads"));
     let ended = certificates();
     let program = a_year_ahead(&base).await;
@@ -46,6 +58,26 @@ async fn opens_a_year_later(release: &str, check: impl AsyncFnOnce(&Cluster, &Va
     names_are_as_they_were(&cluster, release).await;
     let renewed = async || certificates().iter().zip(&ended).all(|(now, was)| now != was);
     until("all nodes have new certificates", renewed).await.unwrap_or_else(|error| panic!("{error}"));
+    drop(cluster);
+    fs::remove_dir_all(&base).expect("goes");
+}
+
+/// Restores the backup of `release` in place of its three nodes, starts the new node, and runs `check` on it.
+async fn restores_a_year_later(release: &str, check: impl AsyncFnOnce(&Cluster, &Value)) {
+    let base = folder();
+    let data = unpack(release, &base);
+    for node in NODES {
+        fs::remove_dir_all(data.join(format!("node-{node}"))).expect("goes");
+    }
+    for file in ["node-2.toml", "node-3.toml", "dev.json"] {
+        fs::remove_file(data.join(file)).expect("goes");
+    }
+    let program = a_year_ahead(&base).await;
+    output(Command::new(&program).args(["cluster", "restore", "backup", "--config", "node-1.toml"]).current_dir(&data))
+        .await;
+
+    let cluster = start_in(&program, &data, 1).await;
+    check(&cluster, &read_json(&format!("{release}/expect.json"))).await;
     drop(cluster);
     fs::remove_dir_all(&base).expect("goes");
 }
@@ -60,40 +92,112 @@ async fn the_data_of_0_0_1_opens() {
 }
 
 #[tokio::test]
-async fn the_data_and_the_backup_of_0_1_0_open() {
-    let check = async |cluster: &Cluster, expected: &Value| {
-        for (command, was) in expected["commands"].as_object().expect("answers by command") {
-            says(cluster, 1, &command.split(' ').collect::<Vec<_>>(), was).await;
-        }
-        sessions_have_their_queues(cluster, &expected["credentials"]).await;
-        let secret = |name: &str| expected[name].as_str().expect("a secret");
-        let (rest, web) = (&cluster.info().node(2).rest, http());
-        let asked = web.get(format!("http://{rest}/client/v4/accounts")).bearer_auth(secret("viewer"));
-        assert_eq!(asked.send().await.expect("answers").status(), 200);
-        assert_eq!(post(rest, secret("ingest_key"), "{}").await, 202);
-
-        let (backup, restored) = (cluster.folder().join("backup"), cluster.folder().join("restored"));
-        let mut restore = Command::new(PROGRAM);
-        restore.args(["cluster", "restore"]).arg(backup).arg("--node-data-dir").arg(restored);
-        output(restore.args(["--cluster-listen", &free_address().to_string()])).await;
-    };
-    opens_a_year_later("0.1.0", check).await;
+async fn the_data_of_0_1_0_opens() {
+    opens_a_year_later("0.1.0", has_the_content_of_0_1_0).await;
 }
 
-async fn sessions_have_their_queues(cluster: &Cluster, credentials: &Value) {
-    let who = |client: &str| (client.to_owned(), credentials[client].as_str().expect("a credential").to_owned());
-    for (node, client) in [(1, "dash"), (3, "dash2")] {
-        let (mut client, connack) = session(cluster, node, &who(client), |_| {}).await;
-        assert!(connack.session_present);
-        for n in 0..30 {
-            assert_eq!(next_message(&mut client).await, (format!("alerts/{}", n % 3), format!("alarm {n}")));
-        }
+#[tokio::test]
+async fn the_backup_of_0_1_0_restores() {
+    let check = async |cluster: &Cluster, expected: &Value| {
+        has_all_but_the_qos_2_queue(cluster, expected).await;
+        // Of a session with QoS 2, 0.1.0 backed up the subscriptions, but no messages.
+        let mut dash = resume(cluster, 1, expected, "dash2").await;
+        let mut meter = connect(cluster, 1, &credential(expected, "meter")).await;
+        meter.publish("alerts/0", "live", QoS::ExactlyOnce, false).await.expect("is acknowledged");
+        assert_eq!(next_message(&mut dash).await, ("alerts/0".into(), "live".into()));
+    };
+    restores_a_year_later("0.1.0", check).await;
+}
+
+#[tokio::test]
+async fn the_data_of_0_2_0_opens() {
+    opens_a_year_later("0.2.0", has_the_content_of_0_2_0).await;
+}
+
+#[tokio::test]
+async fn the_backup_of_0_2_0_restores() {
+    restores_a_year_later("0.2.0", has_the_content_of_0_2_0).await;
+}
+
+/// Node `wanted`, or the only node of a restored cluster.
+fn node(cluster: &Cluster, wanted: u64) -> u64 {
+    wanted.min(cluster.nodes().len() as u64)
+}
+
+fn credential(expected: &Value, client: &str) -> (String, String) {
+    (client.to_owned(), expected["credentials"][client].as_str().expect("a credential").to_owned())
+}
+
+/// The topics and payloads in each stored queue, in order.
+fn alarms(prefix: &str) -> Vec<(String, String)> {
+    (0..QUEUED).map(|n| (format!("{prefix}alerts/{}", n % 3), format!("alarm {n}"))).collect()
+}
+
+async fn read_queue(client: &mut Client) -> Vec<(String, String)> {
+    let mut messages = Vec::new();
+    for _ in 0..QUEUED {
+        messages.push(next_message(client).await);
     }
-    let mut with_password = connect(cluster, 2, &who("plug")).await;
+    messages
+}
+
+async fn resume(cluster: &Cluster, at: u64, expected: &Value, client: &str) -> Client {
+    let (resumed, connack) = session(cluster, node(cluster, at), &credential(expected, client), |_| {}).await;
+    assert!(connack.session_present, "{client}");
+    resumed
+}
+
+async fn has_the_content_of_0_1_0(cluster: &Cluster, expected: &Value) {
+    has_all_but_the_qos_2_queue(cluster, expected).await;
+    assert_eq!(read_queue(&mut resume(cluster, 3, expected, "dash2").await).await, alarms(""));
+}
+
+async fn has_all_but_the_qos_2_queue(cluster: &Cluster, expected: &Value) {
+    for (command, was) in expected["commands"].as_object().expect("answers by command") {
+        let words: Vec<_> = command.split(' ').collect();
+        if words[0] == "link" {
+            // A link knows its backlog only when it has resumed its session.
+            let has_backlog = async || json_of(cluster, command).await[0]["backlog"] == QUEUED;
+            until("the link has its backlog", has_backlog).await.unwrap_or_else(|error| panic!("{error}"));
+        }
+        says(cluster, 1, &words, was).await;
+    }
+    assert_eq!(read_queue(&mut resume(cluster, 1, expected, "dash").await).await, alarms(""));
+    let at = node(cluster, 2);
+    let mut with_password = connect(cluster, at, &credential(expected, "plug")).await;
     with_password.subscribe(&[("config/#", QoS::AtLeastOnce)]).await.expect("subscribes");
     assert_eq!(next_message(&mut with_password).await, ("config/äöü".into(), "Grüße".into()));
-    let (gone, token) = who("gone");
-    assert_eq!(refusal(cluster.connect(2, &gone, &token).await), ReasonCode::NOT_AUTHORIZED);
+    let (gone, token) = credential(expected, "gone");
+    assert_eq!(refusal(cluster.connect(at, &gone, &token).await), ReasonCode::NOT_AUTHORIZED);
+
+    let secret = |name: &str| expected[name].as_str().expect("a secret");
+    let rest = &cluster.info().node(at).rest;
+    let asked = http().get(format!("http://{rest}/client/v4/accounts")).bearer_auth(secret("viewer"));
+    assert_eq!(asked.send().await.expect("answers").status(), 200);
+    assert_eq!(post(rest, secret("ingest_key"), "{}").await, 202);
+}
+
+/// 0.2.0 adds a named queue, a user, a broker with a home, and a paused link to that broker.
+async fn has_the_content_of_0_2_0(cluster: &Cluster, expected: &Value) {
+    has_the_content_of_0_1_0(cluster, expected).await;
+    for source in ["$replay/jobs/first", "$queue/jobs"] {
+        let mut consumer = connect(cluster, node(cluster, 2), &credential(expected, "meter")).await;
+        consumer.subscribe(&[(source, QoS::AtLeastOnce)]).await.expect("subscribes");
+        // The queue has two partitions, so its messages come in no fixed order.
+        let read = BTreeSet::from_iter(read_queue(&mut consumer).await);
+        assert_eq!(read, BTreeSet::from_iter(alarms("")), "{source}");
+    }
+
+    let as_user = |options: &mut Options| options.user_name = Some("ann".into());
+    let (mut ann, _) = session(cluster, 1, &credential(expected, "ann"), as_user).await;
+    ann.subscribe(&[("up/ann/#", QoS::AtLeastOnce)]).await.expect("her rules allow that");
+    ann.subscribe(&[("down", QoS::AtLeastOnce)]).await.expect_err("her rules do not allow that");
+
+    json_of(cluster, "link resume up --broker prod --namespace acme").await;
+    let mut press = resume(cluster, 3, expected, "press").await;
+    assert_eq!(read_queue(&mut press).await, alarms("up/"));
+    press.subscribe(&[("state", QoS::AtLeastOnce)]).await.expect("subscribes");
+    assert_eq!(next_message(&mut press).await, ("state".into(), "on".into()));
 }
 
 /// Gives each node free ports, because other programs may use its old ones. The nodes then find each other through the
