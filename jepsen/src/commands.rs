@@ -28,7 +28,7 @@ const OTHER_FILES: u64 = 700;
 
 #[derive(Args, Clone, Debug, Default)]
 pub struct Judging {
-    /// Fail for the violations in jepsen/known.toml and known-0.1.0.toml too
+    /// Fail for the violations in jepsen/known.toml too
     #[arg(long)]
     pub strict: bool,
 }
@@ -45,8 +45,12 @@ pub fn known_violations() -> Vec<Known> {
         #[serde(default)]
         violation: Vec<Known>,
     }
-    let files = [include_str!("../known.toml"), include_str!("../known-0.1.0.toml")];
-    files.into_iter().flat_map(|text| toml::from_str::<List>(text).expect("a test reads this file").violation).collect()
+    toml::from_str::<List>(include_str!("../known.toml")).expect("a test reads this file").violation
+}
+
+/// The name by which the user has started the suite, such as `scripts/chaos` or `rookery-chaos`.
+pub fn own_name() -> String {
+    std::env::args_os().next().unwrap_or_default().to_string_lossy().into_owned()
 }
 
 /// Tries each ability only once.
@@ -115,7 +119,7 @@ pub fn run(options: &RunOptions, judging: &Judging, out: Option<PathBuf>) -> Res
 
     let folder = new_folder(out, "run")?;
     let words = plan.arguments.iter().map(|word| quoted(word)).chain(judging.strict.then(|| "--strict".to_owned()));
-    let command = format!("scripts/chaos run {}", words.collect::<Vec<_>>().join(" "));
+    let command = format!("{} run {}", quoted(&own_name()), words.collect::<Vec<_>>().join(" "));
     eprintln!("{command}");
     let history = Recorder::create(&folder.join(HISTORY))?;
     history.record(Event::Begin(Box::new(Setup {

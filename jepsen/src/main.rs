@@ -29,7 +29,7 @@ use self::suites::{Batch, SweepOptions};
 
 /// Breaks real clusters of Rookery, and checks that they keep their promises.
 #[derive(Parser)]
-#[command(name = "scripts/chaos", bin_name = "scripts/chaos")]
+#[command(name = "rookery-chaos", bin_name = commands::own_name())]
 #[command(after_help = "Exit codes: 0 ok, 1 failed, 2 wrong arguments, 3 unknown, 4 failure of the harness")]
 struct Arguments {
     #[command(subcommand)]

@@ -15,9 +15,13 @@ use crate::machine::links::{HOME, region};
 use crate::nemesis::{Action, Choice, Fault, Procedure};
 use crate::workloads::Workload;
 
+/// A debug build of the suite usually tests debug nodes, which the full load would overwhelm.
+const LIGHT_LOAD: bool = cfg!(debug_assertions);
+/// The numbers of sessions that the seed chooses from.
+const SESSIONS: [u32; 4] = if LIGHT_LOAD { [10, 20, 50, 100] } else { [10, 100, 1000, 5000] };
 /// The messages a second of all workloads together, unless `--rate` says otherwise, and the most for one.
-const TOTAL_RATE: u64 = 400;
-const MOST_RATE: u64 = 200;
+const TOTAL_RATE: u64 = if LIGHT_LOAD { 50 } else { 400 };
+const MOST_RATE: u64 = if LIGHT_LOAD { 25 } else { 200 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Start {
@@ -232,7 +236,6 @@ impl RunOptions {
             let least = home.least_nodes(regions);
             ensure!(nodes >= least, "with {regions} region(s), this home needs {least} nodes");
             ensure!(home != Home::Survive || regions == 3, "a broker survives its region only if there are three");
-            ensure!(!plan.upgrades(), "a home needs a cluster whose nodes are all upgraded");
         }
         plan.workloads = self.workloads(&plan)?;
         plan.rate = self.rate.unwrap_or((TOTAL_RATE / plan.workloads.len() as u64).min(MOST_RATE));
@@ -250,7 +253,7 @@ impl RunOptions {
         let nodes = dice.choose(&[1, 2, 3, 3, 3, 4, 5, 5, 5, 5, 5, 6, 7]).max(least.unwrap_or(1));
         let nodes = self.nodes.unwrap_or(if needs_regions { nodes.max(3) } else { nodes });
         let regions = if (dice.one_in(2) || needs_regions) && nodes >= 3 { 3 } else { 1 };
-        let (start, sessions) = (dice.choose(&[Start::Formed, Start::Grown]), dice.choose(&[10, 100, 1000, 5000]));
+        let (start, sessions) = (dice.choose(&[Start::Formed, Start::Grown]), dice.choose(&SESSIONS));
         let regions = if self.foreign.hosts.is_empty() { self.regions.unwrap_or(regions) } else { 1 };
         let (nodes, regions) = self.home.map_or((nodes, regions), |home| {
             let regions = self.regions.unwrap_or(3);
@@ -264,9 +267,6 @@ impl RunOptions {
         let obstacle = |workload: Workload| match workload {
             Workload::Ingest if plan.has(Fault::damages_data) => {
                 Some("promises nothing if a disk loses what was synced")
-            }
-            Workload::Named | Workload::Link | Workload::Owners | Workload::Hubs if plan.upgrades() => {
-                Some("needs a cluster whose nodes are all upgraded")
             }
             _ if hosts.is_empty() => None,
             Workload::Backup | Workload::Hubs => Some("needs the suite's own cluster"),
@@ -363,8 +363,6 @@ mod tests {
             ("--faults kill-minority --nodes 2", "needs more nodes"),
             ("--faults server --workload queue", "need the workload hook"),
             ("--faults disk --workload ingest --nodes 3", "promises nothing"),
-            ("--faults upgrade --old-program old --workload link --nodes 3", "all upgraded"),
-            ("--faults upgrade --old-program old --workload hubs --nodes 3", "all upgraded"),
             ("--home serve --nodes 6", "needs 7 nodes"),
             ("--faults kil", "no such fault"),
             ("--hosts mqtt://a --api http://a --api-token-file t --workload push", "needs --callback"),

@@ -53,7 +53,7 @@ fn each_outcome_has_its_exit_code() {
 }
 
 #[test]
-fn a_known_violation_fails_only_a_strict_check() {
-    assert_eq!(check(&history("upgrade", true), &[]).0, Some(0));
+fn an_upgrade_excuses_no_violation() {
+    assert_eq!(check(&history("upgrade", true), &[]).0, Some(1));
     assert_eq!(check(&history("upgrade", true), &["--strict"]).0, Some(1));
 }

@@ -1,11 +1,11 @@
-//! Faults that today's program, or the last release, is known to have.
+//! Faults that today's program is known to have.
 
 use serde::Deserialize;
 
 use crate::faults::family;
 use crate::promises::{Promise, Violation};
 
-/// The fault of a run whose cluster somebody else breaks. It may be any fault but an upgrade from 0.1.0.
+/// The fault of a run whose cluster somebody else breaks. It may be any fault.
 const EXTERNAL: &str = "external";
 
 /// One cause of violations.
@@ -33,7 +33,7 @@ impl Known {
     pub fn explains(&self, promise: Promise, violation: &Violation) -> bool {
         let is_listed = |fault: &String| {
             let is_it = |listed: &String| listed == fault || listed == family(fault);
-            self.during.iter().any(|listed| is_it(listed) || fault == EXTERNAL && listed != "upgrade")
+            fault == EXTERNAL || self.during.iter().any(is_it)
         };
         self.breaks.iter().chain(&self.rarely_breaks).any(|(broken, kind)| *broken == promise && kind == violation.kind)
             && (self.during.is_empty() || violation.during.iter().any(is_listed))

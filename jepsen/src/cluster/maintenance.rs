@@ -14,11 +14,6 @@ fn text(status: Status) -> String {
 }
 
 impl Cluster {
-    /// Whether the nodes still run the last release, which knows none of these calls.
-    pub fn is_old(&self) -> bool {
-        *self.release.borrow() != self.equipment.program
-    }
-
     /// Drains a node, and waits until that is done.
     pub async fn drain(&self, node: Node, until_restart: bool) -> Result<()> {
         let (via, step) = (self.hosts.at(0), format!("drain node {node}"));
@@ -37,9 +32,9 @@ impl Cluster {
         until(&format!("undrain node {node}"), undrain).await
     }
 
-    /// Asks for five replicas, and sets the grace time of nodes if one is given.
-    pub async fn update(&self, grace: Option<Duration>) -> Result<()> {
-        let replace_after = grace.map(|grace| grace.as_secs() as i64);
+    /// Asks for five replicas, and sets the grace time of nodes.
+    pub async fn update(&self, grace: Duration) -> Result<()> {
+        let replace_after = Some(grace.as_secs() as i64);
         let (via, request) =
             (self.hosts.at(0), UpdateClusterRequest { replicas: 5, replace_after, ..Default::default() });
         let update = async || via.admin.cluster().update(request.clone()).await.map(drop).map_err(text);

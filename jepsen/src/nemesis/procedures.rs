@@ -22,9 +22,6 @@ const LONG_GRACE: Duration = Duration::from_secs(600);
 impl Nemesis<'_> {
     pub(super) async fn carry_out(&self, kind: &str, procedure: Procedure, hold: Duration) -> Result<()> {
         self.cluster.settle().await?;
-        if self.cluster.is_old() && matches!(procedure, Procedure::Die | Procedure::Drain | Procedure::RollingDrain) {
-            self.restart_each("upgrade", Procedure::Upgrade).await?;
-        }
         match procedure {
             Procedure::Grow => {
                 if self.cluster.hosts.nodes().len() == MAX_NODES as usize {
@@ -88,8 +85,7 @@ impl Nemesis<'_> {
     async fn shrink(&self, kind: &str) -> Result<()> {
         let node = self.spare_node()?;
         let number = self.begin_at(kind, node, Effect::Failing);
-        // The last release does not wait for a backlog.
-        self.servers.set_leaving(Some(node).filter(|_| !self.cluster.is_old()));
+        self.servers.set_leaving(Some(node));
         let repair = async {
             while !self.reports_refused_backlog(node).await {
                 sleep(Duration::from_secs(1)).await;
@@ -139,7 +135,7 @@ impl Nemesis<'_> {
         while self.cluster.hosts.nodes().len() <= LEAST_NODES {
             self.grow("members-grow").await?;
         }
-        self.cluster.update(Some(SHORT_GRACE)).await?;
+        self.cluster.update(SHORT_GRACE).await?;
         let mut dead = Vec::new();
         while self.cluster.hosts.nodes().len() > LEAST_NODES {
             let node = self.spare_node()?;
@@ -152,7 +148,7 @@ impl Nemesis<'_> {
             self.cluster.await_replacement(node).await?;
             self.cluster.announce();
         }
-        self.cluster.update(Some(LONG_GRACE)).await?;
+        self.cluster.update(LONG_GRACE).await?;
         for (_, host) in &dead {
             self.cluster.start(host.node)?;
             self.cluster.hosts.add(host.clone());
@@ -205,7 +201,6 @@ impl Nemesis<'_> {
             self.finish(number).await?;
         }
         if upgrade {
-            self.cluster.update(None).await?;
             self.cluster.settle().await?;
         }
         Ok(())

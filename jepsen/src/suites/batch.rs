@@ -13,7 +13,7 @@ use tokio::process::Command;
 
 use super::cases::Case;
 use super::tally::Tally;
-use crate::commands::{Judging, abilities, new_folder, or_harness_failure, program_under_test};
+use crate::commands::{Judging, abilities, new_folder, or_harness_failure, own_name, program_under_test};
 use crate::options::{Programs, RunOptions};
 use crate::recorder::now;
 use crate::report::{Summary, VERDICT, plain};
@@ -88,6 +88,7 @@ impl Batch {
         let log = folder.with_extension("log");
         let file = File::create(&log)?;
         let mut command = Command::new(std::env::current_exe()?);
+        command.arg0(own_name());
         command.arg("run").args(case.arguments.split_whitespace()).arg("--out").arg(folder);
         for (option, path) in [("--program", &self.programs.program), ("--old-program", &self.programs.old_program)] {
             command.args(path.iter().flat_map(|path| [option.as_ref(), path.as_os_str()]));

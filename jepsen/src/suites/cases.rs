@@ -41,9 +41,6 @@ const FIRST_SHAPE: &str = "--nodes 5 --regions 3 --hold 22 --time 15";
 /// The families of faults that every cluster meets. A sweep begins with them.
 const EVERYDAY: [&str; 4] = ["kill", "stop", "partition", "members"];
 
-/// With more nodes, the last release refuses some client IDs before any node is upgraded.
-const UPGRADE_SHAPE: &str = "--nodes 3 --time 15";
-
 /// What a run must show.
 pub enum Expectation {
     /// Its outcome is `ok`.
@@ -121,7 +118,6 @@ pub fn sweep(seed: u64) -> impl Iterator<Item = Case> {
         let mut cases = Vec::new();
         for fault in by_turns(&dice) {
             let shape = match (family(fault.name), round) {
-                ("upgrade", _) => UPGRADE_SHAPE.to_owned(),
                 // Sessions must go on elsewhere, which gets harder with each session.
                 ("stop" | "members", 0) => format!("{FIRST_SHAPE} --sessions 5000"),
                 (_, 0) => format!("{FIRST_SHAPE} --sessions 300"),
