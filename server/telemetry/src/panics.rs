@@ -68,7 +68,7 @@ mod tests {
             }));
             return drop(runtime.block_on(runtime.spawn(async { panic!("second") })));
         }
-        let test = "telemetry::panics::tests::a_task_that_panics_ends_the_process_unless_its_panic_is_caught";
+        let test = "panics::tests::a_task_that_panics_ends_the_process_unless_its_panic_is_caught";
         let mut child = Command::new(std::env::current_exe().unwrap());
         let ended = child.args(["--exact", test]).env(CHILD, "").env("RUST_BACKTRACE", "0").output().unwrap();
         let log = String::from_utf8_lossy(&ended.stderr);
