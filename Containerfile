@@ -18,6 +18,7 @@ COPY ingest ingest
 COPY jwt jwt
 COPY webpubsub webpubsub
 COPY tests/deps tests/deps
+COPY tests/sim tests/sim
 COPY tests/tidy tests/tidy
 COPY src src
 # What was compiled stays with the builder, so that changed source compiles no dependency again. Files from another

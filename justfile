@@ -3,17 +3,21 @@
 default:
     @just --list
 
-# format, lints and all tests
+# tiers of tests (quick, cluster, interop, lint, chaos, long), or tests by name
 test *arguments:
     scripts/test {{arguments}}
 
 # the rules of the tree
 tidy:
-    cargo test --test tidy
+    cargo test --package rookery-tidy
 
-# one test of real processes by name
+# one test of real processes by name, with its output
 real name:
-    cargo test --test real {{name}} -- --nocapture
+    cargo test --test real {{name}} -- --include-ignored --nocapture
+
+# the chaos suite
+chaos *arguments:
+    scripts/chaos {{arguments}}
 
 # three nodes on this machine
 dev *arguments:

@@ -38,6 +38,7 @@ fn parsers_accept_their_seeds() {
 }
 
 #[test]
+#[ignore = "cluster: slow"]
 fn new_inputs_are_read_without_harm() {
     let mut wrong = Vec::new();
     for target in TARGETS {

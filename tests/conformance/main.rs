@@ -26,10 +26,14 @@ use futures_util::StreamExt;
 
 use clusters::{Stand, VARIANTS, Variant};
 use script::Case;
+use socket::Pieces;
 use statements::{Remarks, cases, disagreements, page, statements};
 
 /// Most cases that run at the same time.
 const AT_ONCE: usize = 48;
+
+/// Each test with a cluster keeps two cores busy.
+static ONE_AT_A_TIME: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
 #[test]
 fn every_statement_has_a_test_or_a_reason() {
@@ -64,41 +68,51 @@ fn the_page_is_what_the_cases_say() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn conformance() {
+async fn on_one_node() {
+    conforms(1, |how| how.pieces == Pieces::Whole).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "cluster: plays every case four more times"]
+async fn on_one_node_with_split_and_coalesced_packets() {
+    conforms(1, |how| how.pieces != Pieces::Whole).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "cluster: starts real nodes"]
+async fn on_three_nodes() {
+    conforms(3, |_| true).await;
+}
+
+async fn conforms(nodes: u64, is_wanted: fn(&Variant) -> bool) {
     let wanted = std::env::var("CONFORMANCE").unwrap_or_default();
-    let cases: Vec<Case> = cases().into_iter().filter(|case| case.name.contains(&wanted)).collect();
+    let mut cases: Vec<Case> = cases().into_iter().filter(|case| case.name.contains(&wanted)).collect();
+    assert!(!cases.is_empty(), "no case has {wanted:?} in its name");
+    cases.retain(|case| nodes == 1 || letters(case) > 1);
+    let variants: Vec<Variant> = VARIANTS.iter().copied().filter(is_wanted).collect();
+    let _turn = ONE_AT_A_TIME.lock().await;
     let mut failures = Vec::new();
     let mut passed_in_vain: Vec<&str> =
         cases.iter().filter(|case| case.pending.is_some()).map(|case| case.name.as_str()).collect();
     let mut plays = 0;
-    for nodes in [1, 3] {
-        let several = |case: &&Case| letters(case) > 1;
-        let mine: Vec<&Case> = cases.iter().filter(|case| nodes == 1 || several(case)).collect();
-        if mine.is_empty() {
-            continue;
-        }
-        let stand = Stand::start(Path::new(env!("CARGO_BIN_EXE_rookery")), &folder(nodes), nodes).await;
-        // How a client's bytes arrive matters only to its own node.
-        let ways = if nodes == 1 || std::env::var_os("CONFORMANCE_ALL").is_some() { VARIANTS.len() } else { 1 };
-        let chains: Vec<Chain<'_>> = mine.into_iter().flat_map(|case| chains(case, ways)).collect();
-        let outcomes: Vec<(&Case, usize, Vec<String>)> = futures_util::stream::iter(chains)
-            .map(|chain| run(&stand, chain))
-            .buffer_unordered(AT_ONCE)
-            .collect()
-            .await;
-        for (case, played, why) in outcomes {
-            plays += played;
-            match &case.pending {
-                None => failures.extend(why),
-                Some(feature) if !why.is_empty() => {
-                    passed_in_vain.retain(|name| *name != case.name);
-                    println!("pending {feature}: {}", why[0]);
-                }
-                Some(_) => {}
+    let stand = Stand::start(Path::new(env!("CARGO_BIN_EXE_rookery")), &folder(), nodes).await;
+    // How a client's bytes arrive matters only to its own node.
+    let ways = if nodes == 1 || std::env::var_os("CONFORMANCE_ALL").is_some() { VARIANTS.len() } else { 1 };
+    let chains: Vec<Chain<'_>> = cases.iter().flat_map(|case| chains(case, &variants, ways)).collect();
+    let outcomes: Vec<(&Case, usize, Vec<String>)> =
+        futures_util::stream::iter(chains).map(|chain| run(&stand, chain)).buffer_unordered(AT_ONCE).collect().await;
+    for (case, played, why) in outcomes {
+        plays += played;
+        match &case.pending {
+            None => failures.extend(why),
+            Some(feature) if !why.is_empty() => {
+                passed_in_vain.retain(|name| *name != case.name);
+                println!("pending {feature}: {}", why[0]);
             }
+            Some(_) => {}
         }
-        println!("{nodes} node(s): {plays} plays so far");
     }
+    println!("{nodes} node(s): {plays} plays");
     failures.sort();
     let vain: Vec<String> =
         passed_in_vain.iter().map(|name| format!("{name} passes: its mark `pending` must go")).collect();
@@ -109,7 +123,7 @@ async fn conformance() {
 /// Where another server differs, the case may be wrong. `CONFORMANCE_OTHER=host:port,host:port` names its TCP and WebSocket
 /// ports.
 #[tokio::test]
-#[ignore = "looks at another server, for whoever writes cases"]
+#[ignore = "manual: looks at another server, for whoever writes cases"]
 async fn other_server() {
     let at = std::env::var("CONFORMANCE_OTHER").expect("CONFORMANCE_OTHER=host:port,host:port");
     let (tcp, ws) = at.split_once(',').expect("two addresses");
@@ -118,7 +132,7 @@ async fn other_server() {
     let mut cases: Vec<Case> = cases().into_iter().filter(|case| case.name.contains(&wanted)).collect();
     // With a pending reason, each case runs only once and with a short time limit.
     cases.iter_mut().for_each(|case| case.pending = Some("it is another server".into()));
-    let chains = cases.iter().flat_map(|case| chains(case, VARIANTS.len()));
+    let chains = cases.iter().flat_map(|case| chains(case, VARIANTS, VARIANTS.len()));
     let outcomes = futures_util::stream::iter(chains.collect::<Vec<_>>()).map(|chain| run(&stand, chain));
     let outcomes: Vec<_> = outcomes.buffer_unordered(AT_ONCE).collect().await;
     outcomes.iter().flat_map(|(_, _, why)| why).for_each(|why| println!("{why}"));
@@ -140,8 +154,8 @@ struct Chain<'a> {
 
 /// How a case runs: in each version, and in up to `most` of the ways that it is meant for. Runs may overlap, unless they
 /// share a client ID or the first failure is enough.
-fn chains(case: &Case, most: usize) -> Vec<Chain<'_>> {
-    let ways = || VARIANTS.iter().filter(|how| is_for(case, how)).take(most).copied();
+fn chains<'a>(case: &'a Case, variants: &[Variant], most: usize) -> Vec<Chain<'a>> {
+    let ways = || variants.iter().filter(|how| is_for(case, how)).take(most).copied();
     let plays: Vec<(u8, Variant)> =
         case.versions().into_iter().flat_map(|version| ways().map(move |how| (version, how))).collect();
     if case.pending.is_some() || !case.named.is_empty() {
@@ -179,6 +193,8 @@ fn is_for(case: &Case, how: &Variant) -> bool {
     }
 }
 
-fn folder(nodes: u64) -> std::path::PathBuf {
-    Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("conformance-{}-{nodes}", std::process::id()))
+fn folder() -> std::path::PathBuf {
+    let thread = std::thread::current();
+    let test = thread.name().expect("a test's thread has its name");
+    Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("conformance-{}-{test}", std::process::id()))
 }

@@ -13,7 +13,7 @@ use crate::harness::{PROGRAM, Talker, folder, output, run, three};
 /// A command of the suite whose temporary files are in `scratch`.
 fn chaos(before: &[&str], arguments: &str, scratch: &Path) -> Command {
     let program = Path::new(PROGRAM).with_file_name("chaos");
-    assert!(program.exists(), "{} is missing: build the tests with --workspace", program.display());
+    assert!(program.exists(), "{} is missing: `cargo build` makes it", program.display());
     fs::create_dir_all(scratch).expect("a folder");
     let mut command = Command::new("env");
     command.args(before).arg(program).args(arguments.split(' ')).env("TMPDIR", scratch).current_dir(scratch);
@@ -25,6 +25,7 @@ fn verdict(out: &Path) -> Value {
 }
 
 #[tokio::test]
+#[ignore = "interop: needs `unshare` if it runs as root"]
 async fn without_root_the_faults_of_processes_run_and_the_others_are_skipped() {
     let scratch = folder();
     // In a user namespace of its own, root is not root.
@@ -40,6 +41,7 @@ async fn without_root_the_faults_of_processes_run_and_the_others_are_skipped() {
 }
 
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn clean_removes_what_a_killed_run_has_left_and_nothing_of_one_that_goes_on() {
     let scratch = folder();
     let can_hang = output(&mut chaos(&[], "doctor", &scratch))
@@ -73,6 +75,7 @@ async fn clean_removes_what_a_killed_run_has_left_and_nothing_of_one_that_goes_o
 }
 
 #[tokio::test]
+#[ignore = "long: slow"]
 async fn it_judges_a_cluster_that_somebody_else_breaks_and_leaves_nothing_in_it() {
     let (mut cluster, scratch) = (three().await, folder());
     let info = cluster.info().clone();

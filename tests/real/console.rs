@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use crate::harness::{PROGRAM, script, three, tool};
+use crate::harness::{PROGRAM, script, tool, with_all_shards};
 
 /// Each wait in these files has its own deadline.
 fn node(file: &str) -> Command {
@@ -12,23 +12,26 @@ fn node(file: &str) -> Command {
 }
 
 async fn in_browser(file: &str) {
-    let cluster = three().await;
+    let cluster = with_all_shards(3).await;
     let mut command = tokio::process::Command::from(node(file));
     command.env("DEV_DIR", cluster.folder());
     assert!(command.kill_on_drop(true).status().await.expect("Node.js runs").success());
 }
 
 #[tokio::test]
+#[ignore = "interop: needs Chromium"]
 async fn a_newcomer_publishes_kills_a_node_and_finds_a_refusal() {
     in_browser("console/first_visit.mjs").await;
 }
 
 #[tokio::test]
+#[ignore = "interop: needs Chromium"]
 async fn every_page_and_form_works() {
     in_browser("console/pages.mjs").await;
 }
 
 #[test]
+#[ignore = "interop: needs Node.js"]
 fn the_modules_that_need_no_browser() {
     assert!(node("console/units.mjs").status().expect("Node.js runs").success());
 }

@@ -7,27 +7,34 @@ use std::process::{Output, Stdio};
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use rookery::dev::PortClaims;
+use rookery::dev::{Layout, PortChoice, PortClaims, Ports};
 use rookery_broker::mqtt::codec::ReasonCode;
 use rookery_edge::client::{Client, ClientError, Event};
+use rustix::process::Signal;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
-use tokio::sync::{Mutex, MutexGuard};
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
-use crate::dev::{Cluster, DEADLINE, until};
+use crate::dev::{Cluster, DEADLINE, signal, until};
 
 /// The program under test.
 pub const PROGRAM: &str = env!("CARGO_BIN_EXE_rookery");
 
-static ONE_AT_A_TIME: LazyLock<Mutex<()>> = LazyLock::new(Mutex::default);
+/// Most nodes that run at the same time, however many threads the tests have. Overloaded nodes lose their leases.
+const MOST_NODES: u64 = 10;
+/// Each of three nodes still leads a shard. Each further one costs elections and heartbeats.
+const FEW_SHARDS: u32 = 4;
+
+static NODES: Semaphore = Semaphore::const_new(MOST_NODES as usize);
+static CLAIMS: LazyLock<std::sync::Mutex<PortClaims>> = LazyLock::new(Default::default);
 static FOLDERS: AtomicU32 = AtomicU32::new(0);
 
-/// A running cluster. Only one test at a time may have clusters.
+/// A running cluster.
 pub struct Running {
     cluster: Cluster,
-    _turn: MutexGuard<'static, ()>,
+    _turn: SemaphorePermit<'static>,
 }
 
 impl Deref for Running {
@@ -52,8 +59,24 @@ pub fn folder() -> PathBuf {
 
 /// An address on loopback for a node that starts later. Neither another test nor an outgoing connection takes its port.
 pub fn free_address() -> SocketAddr {
-    static CLAIMS: LazyLock<std::sync::Mutex<PortClaims>> = LazyLock::new(Default::default);
     ([127, 0, 0, 1], CLAIMS.lock().expect("no holder panics").any().expect("a free port")).into()
+}
+
+/// Waits until so many more nodes may run. A test asks only once, because two that hold a part could wait for each other.
+async fn turn(nodes: u64) -> SemaphorePermit<'static> {
+    NODES.acquire_many(nodes as u32).await.expect("is never closed")
+}
+
+/// A new folder in which `rookery dev` creates a cluster with [`FEW_SHARDS`].
+fn folder_with_few_shards() -> PathBuf {
+    let folder = folder();
+    let layout = Layout::open(&folder).expect("is made");
+    let ports = Ports::choose(1, PortChoice::Auto, &mut CLAIMS.lock().expect("no holder panics")).expect("free ports");
+    layout.write_config(1, &ports, "").expect("is written");
+    let settings = std::fs::read_to_string(layout.config_file(1)).expect("reads");
+    let settings = settings.replace("[cluster]\n", &format!("[cluster]\nshards = {FEW_SHARDS}\n"));
+    std::fs::write(layout.config_file(1), settings).expect("is written");
+    folder
 }
 
 /// Three nodes.
@@ -63,36 +86,43 @@ pub async fn three() -> Running {
 
 /// A cluster with this many nodes.
 pub async fn start(nodes: u64) -> Running {
+    start_in(Path::new(PROGRAM), &folder_with_few_shards(), nodes).await
+}
+
+/// A cluster with this many nodes, and the default of 16 shards.
+pub async fn with_all_shards(nodes: u64) -> Running {
     start_in(Path::new(PROGRAM), &folder(), nodes).await
 }
 
 /// That many nodes in `folder`, which may hold the data of an earlier cluster.
 pub async fn start_in(program: &Path, folder: &Path, nodes: u64) -> Running {
-    let turn = ONE_AT_A_TIME.lock().await;
+    let turn = turn(nodes).await;
     let cluster = Cluster::start(program, folder, nodes).await.expect("the cluster comes up");
     Running { cluster, _turn: turn }
 }
 
 /// That many nodes in these regions, with delays between them.
 pub async fn in_regions(nodes: u64, regions: &str) -> Running {
-    let turn = ONE_AT_A_TIME.lock().await;
+    let turn = turn(nodes).await;
     let cluster = Cluster::start_with(Path::new(PROGRAM), &folder(), nodes, &["--regions", regions]).await;
     Running { cluster: cluster.expect("the cluster comes up"), _turn: turn }
 }
 
-/// Several clusters at the same time. Only one test at a time may have clusters.
+/// Several clusters at the same time.
 pub struct Several {
     /// In the order in which their sizes were given.
     pub clusters: Vec<Cluster>,
-    _turn: MutexGuard<'static, ()>,
+    _turn: SemaphorePermit<'static>,
 }
 
 /// Clusters with these numbers of nodes.
 pub async fn start_several(sizes: &[u64]) -> Several {
-    let turn = ONE_AT_A_TIME.lock().await;
+    let turn = turn(sizes.iter().sum()).await;
     let mut clusters = Vec::new();
     for nodes in sizes {
-        clusters.push(Cluster::start(Path::new(PROGRAM), &folder(), *nodes).await.expect("the cluster comes up"));
+        clusters.push(
+            Cluster::start(Path::new(PROGRAM), &folder_with_few_shards(), *nodes).await.expect("the cluster comes up"),
+        );
     }
     Several { clusters, _turn: turn }
 }
@@ -115,13 +145,20 @@ pub async fn get(at: &str, path: &str) -> Option<String> {
 /// The path of a tool that `scripts/test` installs.
 pub fn tool(path: &str) -> PathBuf {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(".tools").join(path);
-    assert!(path.exists(), "{} is missing: run scripts/test once, it installs it", path.display());
+    assert!(path.exists(), "{} is missing: `scripts/test interop` installs it", path.display());
     path
 }
 
 /// A program of tests/clients.
 pub fn script(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients").join(name)
+}
+
+/// Writes an executable script. A shell writes it: if this process had the file open while another test starts a child, the
+/// child would inherit it, and the script could not be run.
+pub async fn write_script(path: &Path, text: &str) {
+    let write = r#"printf '#!/bin/sh\n%s\n' "$1" > "$2" && chmod +x "$2""#;
+    output(Command::new("sh").args(["-c", write, "sh", text]).arg(path)).await;
 }
 
 /// Host and port of `host:port`.
@@ -192,8 +229,7 @@ impl Talker {
 
     /// Sends SIGINT, as Ctrl-C does, and waits until the program ends. Returns whether it succeeded.
     pub async fn interrupt(mut self) -> bool {
-        let pid = self.child.id().expect("it runs").to_string();
-        output(Command::new("kill").args(["-INT", &pid])).await;
+        signal(self.child.id().expect("it runs") as i32, Signal::INT);
         timeout(DEADLINE, self.child.wait()).await.expect("ends by the deadline").is_ok_and(|status| status.success())
     }
 

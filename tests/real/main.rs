@@ -1,5 +1,5 @@
 //! Tests with real processes and real clients, in a folder for each subject. Each test starts its own cluster.
-//! `cargo nextest` runs two of them at a time (.config/nextest.toml), `cargo test` one.
+//! Those that `cargo test` ignores name their tier of `scripts/test`.
 
 mod admin;
 mod chaos;

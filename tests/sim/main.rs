@@ -49,6 +49,7 @@ fn play(test: &str, seed: u64, environment: &[(&str, &str)]) -> (Summary, String
 }
 
 #[test]
+#[ignore = "cluster: plays ten seeds"]
 fn random_runs() {
     if plays_own_seed() {
         return;
@@ -79,7 +80,7 @@ fn random_runs() {
     let failed: Vec<_> = runs.iter().filter(|(_, run)| !run.failures.is_empty()).map(|(seed, _)| seed).collect();
     assert!(
         failed.is_empty(),
-        "seeds {failed:?} failed; again: SIM_SEED={} SIM_TRACE=info cargo test --test sim random_runs",
+        "seeds {failed:?} failed; again: SIM_SEED={} SIM_TRACE=info cargo test --test sim random_runs -- --ignored",
         failed[0]
     );
     if seeds >= SEEDS && step == 1 {
@@ -94,6 +95,7 @@ fn random_runs() {
 
 /// The second run prints a trace, which must change nothing either.
 #[test]
+#[ignore = "long: slow"]
 fn the_same_seed_is_the_same_run() {
     if plays_own_seed() {
         return;

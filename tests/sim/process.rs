@@ -79,7 +79,7 @@ fn library() -> &'static Path {
         if !library.exists() {
             // Other test processes may compile it at the same time.
             let own = library.with_extension(std::process::id().to_string());
-            let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/sim/seeded.c");
+            let source = concat!(env!("CARGO_MANIFEST_DIR"), "/seeded.c");
             let compiled =
                 Command::new("cc").args(["-shared", "-fPIC", "-O1", source, "-ldl", "-o"]).arg(&own).status();
             assert!(compiled.expect("cc is installed").success(), "{source} does not compile");

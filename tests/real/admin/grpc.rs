@@ -23,7 +23,7 @@ async fn shell(cluster: &Cluster, script: &str) -> String {
 }
 
 #[tokio::test]
-#[ignore = "needs grpcurl; scripts/test runs it if that is there"]
+#[ignore = "interop: needs grpcurl"]
 async fn the_lines_for_grpcurl_work() {
     let cluster = start(1).await;
     symlink(".", cluster.folder().join("rookery-data")).expect("is made");
@@ -34,6 +34,7 @@ async fn the_lines_for_grpcurl_work() {
 }
 
 #[tokio::test]
+#[ignore = "interop: needs Python and OpenSSL"]
 async fn a_generated_client_in_python_works_and_so_does_a_shared_name() {
     let mut cluster = start(1).await;
     symlink(".", cluster.folder().join("rookery-data")).expect("is made");

@@ -6,6 +6,7 @@ use serde_json::Value;
 use crate::harness::start;
 
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn a_list_of_more_than_4_mib_is_shown() {
     let cluster = start(1).await;
     let ingest = async |words: &str| {

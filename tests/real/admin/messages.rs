@@ -28,6 +28,7 @@ async fn shell(folder: &Path, script: &str) -> String {
 }
 
 #[tokio::test]
+#[ignore = "interop: needs `script`, for a terminal"]
 async fn messages_and_traffic_are_seen_with_only_a_context() {
     let cluster = start(2).await;
     add_context(&cluster).await;

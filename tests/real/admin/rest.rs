@@ -28,6 +28,7 @@ pub fn pointed<'a>(command: &'a mut Command, cluster: &Cluster, id: u64) -> &'a 
 }
 
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn each_request_may_go_to_another_node() {
     let cluster = three().await;
     rookery_net::pki::install_crypto();
@@ -71,6 +72,7 @@ pub fn examples(page: &str) -> String {
 }
 
 #[tokio::test]
+#[ignore = "interop: needs curl"]
 async fn the_examples_of_the_manual_run() {
     let cluster = start(1).await;
     let script = examples("docs/reference/rest.md");

@@ -32,7 +32,7 @@ enabled = false
 "#;
 
 #[tokio::test]
-#[ignore = "only scripts/test --all runs it: it takes minutes"]
+#[ignore = "long: needs schemathesis, and takes minutes"]
 async fn every_answer_is_as_the_document_says() {
     let cluster = start(1).await;
     let folder = folder();

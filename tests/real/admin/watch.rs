@@ -6,6 +6,7 @@ use super::{add_context, fails, said, started};
 use crate::harness::three;
 
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn a_watch_goes_on_at_another_node_without_a_gap_and_shows_only_what_its_token_covers() {
     let mut cluster = three().await;
     add_context(&cluster).await;

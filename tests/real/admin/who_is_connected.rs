@@ -14,6 +14,7 @@ async fn client(cluster: &Cluster, node: u64, arguments: &[&str]) -> Value {
 }
 
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn clients_of_every_node_are_seen_and_disconnected_from_any() {
     let mut cluster = three().await;
     let [one, two] = &credentials(&cluster)[..] else { panic!("dev issues two credentials") };

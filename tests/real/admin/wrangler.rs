@@ -58,6 +58,7 @@ fn tokens(said: &str) -> Vec<(String, String)> {
 }
 
 #[tokio::test]
+#[ignore = "interop: needs wrangler"]
 async fn wrangler_and_curl_administer_a_broker() {
     let mut page = Terminal::open().await;
     let said = page.wrangler("pubsub namespace create north-plant").await;

@@ -22,6 +22,7 @@ async fn subscribed(mut client: Client, filter: &str) -> Client {
 }
 
 #[tokio::test]
+#[ignore = "interop: needs mosquitto"]
 async fn a_bridge_catches_up_gets_no_echo_and_keeps_retain_in_each_version() {
     let cluster = start(1).await;
     let issue = async |client: &str, rights: &str| {

@@ -7,7 +7,7 @@ use crate::clients::built;
 use crate::harness::{Talker, connect, credentials, output, script, three, tool};
 
 #[tokio::test]
-#[ignore = "only scripts/test --all runs it: it builds a C library"]
+#[ignore = "long: builds a C library"]
 async fn the_example_for_rust_runs() {
     let cluster = three().await;
     let info = cluster.info();
@@ -24,6 +24,7 @@ async fn the_example_for_rust_runs() {
 }
 
 #[tokio::test]
+#[ignore = "interop: needs Chromium"]
 async fn the_example_for_browsers_runs() {
     let cluster = three().await;
     let info = cluster.info();

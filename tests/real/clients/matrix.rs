@@ -33,6 +33,7 @@ struct Play {
 type Outcomes = BTreeMap<(Play, String), (String, String)>;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "interop: needs the client libraries"]
 async fn every_client_library() {
     let several = start_several(&[1, 3]).await;
     let libraries = LIBRARIES.iter().filter(|library| all() || !library.costly);

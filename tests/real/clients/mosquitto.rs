@@ -5,6 +5,7 @@ use tokio::process::Command;
 use crate::harness::{Talker, credentials, output, split, three};
 
 #[tokio::test]
+#[ignore = "interop: needs mosquitto"]
 async fn mosquitto_clients_reach_each_other_across_nodes() {
     let cluster = three().await;
     let info = cluster.info();

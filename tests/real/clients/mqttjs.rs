@@ -11,6 +11,7 @@ fn node(program: &str) -> Command {
 }
 
 #[tokio::test]
+#[ignore = "interop: needs Node.js"]
 async fn the_example_for_javascript_runs() {
     let cluster = three().await;
     let info = cluster.info();
@@ -27,6 +28,7 @@ async fn the_example_for_javascript_runs() {
 }
 
 #[tokio::test]
+#[ignore = "interop: needs Node.js"]
 async fn mqttjs_with_a_client_id_reaches_another_node() {
     let cluster = three().await;
     let info = cluster.info();

@@ -5,7 +5,7 @@ use rookery_broker::mqtt::codec::{QoS, Version};
 use rookery_edge::client::{Client, Scheme};
 use tokio::process::Command;
 
-use crate::harness::{PROGRAM, Talker, credentials, next_message, output, three};
+use crate::harness::{PROGRAM, Talker, credentials, next_message, output, three, with_all_shards};
 
 #[tokio::test]
 async fn every_transport_of_every_node_reaches_every_other() {
@@ -36,7 +36,7 @@ async fn every_transport_of_every_node_reaches_every_other() {
 
 #[tokio::test]
 async fn the_lines_that_dev_prints_work_when_pasted() {
-    let cluster = three().await;
+    let cluster = with_all_shards(3).await;
     let info = cluster.info();
     let [(sub, sub_token), (publ, publ_token)] = &credentials(&cluster)[..] else {
         panic!("dev issues two credentials")

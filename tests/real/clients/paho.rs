@@ -5,6 +5,7 @@ use tokio::process::Command;
 use crate::harness::{credentials, output, script, split, three, tool};
 
 #[tokio::test]
+#[ignore = "interop: needs Python"]
 async fn the_example_for_python_runs() {
     let cluster = three().await;
     let info = cluster.info();

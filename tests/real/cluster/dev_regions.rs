@@ -14,6 +14,7 @@ async fn dev(cluster: &Cluster, order: &str) -> Result<Value, String> {
 }
 
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn regions_are_cut_and_healed_and_nodes_are_added_drained_killed_and_started() {
     let cluster = in_regions(3, "eu,us,ap").await;
     assert_eq!(Vec::from_iter(cluster.info().nodes.iter().map(|node| &node.region)), ["eu", "us", "ap"]);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use rookery_edge::client::{Client, Options, Scheme};
 use tokio::task::JoinSet;
 
-use crate::harness::three;
+use crate::harness::with_all_shards;
 
 /// Clients that connect and disconnect all the time.
 const COMERS: u32 = 12;
@@ -15,8 +15,9 @@ const COMERS: u32 = 12;
 const TRIED: u32 = 150;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "cluster: starts real nodes"]
 async fn after_restarts_among_clients_every_node_admits_everybody() {
-    let mut cluster = three().await;
+    let mut cluster = with_all_shards(3).await;
     let all: Vec<(String, String)> = cluster.issue(100).await.expect("issues").into_iter().collect();
     let over = Arc::new(AtomicBool::new(false));
     let mut comers = JoinSet::new();

@@ -6,6 +6,7 @@ use serde_json::Value;
 use tokio::process::Command;
 
 use crate::dev::Cluster;
+use crate::features::ingest::http;
 use crate::harness::{PROGRAM, connect, free_address, in_regions, next_message, output};
 use crate::mqtt::sessions::{session, settled};
 use crate::operations::backup::finds_messages;
@@ -21,6 +22,7 @@ async fn cli(cluster: &Cluster, words: &str) -> Result<Value, String> {
 }
 
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn a_home_serves_far_clients_and_programs_and_is_restored() {
     let mut cluster = in_regions(5, "eu,us").await;
     for (wrong, why) in [
@@ -53,7 +55,8 @@ async fn a_home_serves_far_clients_and_programs_and_is_restored() {
         settled(&mut far).await;
     }
     let url = format!("http://{}/publish/news/a", cluster.info().node(FAR).rest);
-    output(Command::new("curl").args(["--fail", "--data", "queued", "--oauth2-bearer", &other.1, &url])).await;
+    let published = http().post(url).bearer_auth(&other.1).body("queued").send().await.expect("answers");
+    assert!(published.status().is_success(), "{published:?}");
     connect(&cluster, 3, other).await.publish("state", "kept", QoS::AtLeastOnce, true).await.expect("is acknowledged");
 
     let (folder, mqtt) = (cluster.folder().join("restored"), free_address());

@@ -11,7 +11,7 @@ use tokio::process::{Child, Command};
 use tokio::task::JoinSet;
 
 use crate::dev::{Cluster, until};
-use crate::harness::{PROGRAM, connect, credentials, free_address, get, run, start, three};
+use crate::harness::{PROGRAM, connect, credentials, free_address, get, run, start, with_all_shards};
 
 /// A node that has joined and runs.
 struct Joined {
@@ -64,8 +64,9 @@ async fn readyz_says(at: &str, words: &[&str]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "cluster: starts real nodes"]
 async fn a_grown_cluster_serves_every_client_id_at_every_node_or_says_which_not() {
-    let cluster = three().await;
+    let cluster = with_all_shards(3).await;
     cluster.cli(1, &["cluster", "update", "--replicas", "3"]).await.expect("is set");
     let mut joined = Vec::new();
     for id in [4, 5] {
@@ -122,6 +123,7 @@ async fn forward(listener: TcpListener, to: SocketAddr) {
 }
 
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn a_node_that_the_others_do_not_reach_gets_no_vote_and_no_lease() {
     let cluster = start(1).await;
     // Bound, so that no other test gets the port, but nothing listens.

@@ -5,12 +5,13 @@ use std::fs;
 use crate::dev::until;
 use rookery_broker::mqtt::codec::QoS;
 
-use crate::harness::{connect, credentials, next_message, start};
+use crate::harness::{connect, credentials, next_message, with_all_shards};
 
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn the_cluster_outlives_the_region_that_it_began_in() {
     // Nodes 1 and 2 stay in the region without a name. At first they are a majority of the metadata group.
-    let mut cluster = start(4).await;
+    let mut cluster = with_all_shards(4).await;
     for (node, region) in [(3, "east"), (4, "west")] {
         let file = cluster.folder().join(format!("node-{node}.toml"));
         let settings = fs::read_to_string(&file).expect("reads");

@@ -11,14 +11,15 @@ use crate::dev::until;
 use rookery_broker::mqtt::codec::ReasonCode;
 use tokio::process::Command;
 
-use crate::harness::{PROGRAM, connect, credentials, ended, free_address, run, three};
+use crate::harness::{PROGRAM, connect, credentials, ended, free_address, run, three, with_all_shards};
 
 /// The exit code of a node that is no longer part of its cluster.
 const GONE: i32 = 5;
 
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn a_removed_node_is_out_and_its_clients_are_served_elsewhere() {
-    let mut cluster = three().await;
+    let mut cluster = with_all_shards(3).await;
     let [client, _] = credentials(&cluster).try_into().expect("dev issues two credentials");
     let mut held = connect(&cluster, 3, &client).await;
     remove(&cluster, "node-3").await;
@@ -55,6 +56,7 @@ async fn a_removed_node_is_out_and_its_clients_are_served_elsewhere() {
 }
 
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn a_copy_of_a_node_does_not_take_turns_with_it() {
     let mut cluster = three().await;
     cluster.kill(3).await.expect("dies");

@@ -8,6 +8,7 @@ use rookery_broker::mqtt::codec::QoS;
 use crate::harness::{connect, credentials, free_address, next_message, refusal, three};
 
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn after_a_restart_of_everything_all_is_as_it_was() {
     let mut cluster = three().await;
     let [client, (other, token)] = credentials(&cluster).try_into().expect("dev issues two credentials");
@@ -39,6 +40,7 @@ async fn after_a_restart_of_everything_all_is_as_it_was() {
 
 /// A node returns at another address and is known by a host name from then on. The node itself tells the others.
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn a_node_may_come_back_at_another_address() {
     let mut cluster = three().await;
     let [client, other] = credentials(&cluster).try_into().expect("dev issues two credentials");
@@ -66,6 +68,7 @@ async fn a_node_may_come_back_at_another_address() {
 
 /// After an outage several machines may have new addresses. Without a majority they cannot tell the metadata.
 #[tokio::test]
+#[ignore = "long: slow"]
 async fn nodes_find_each_other_though_several_have_moved() {
     let mut cluster = three().await;
     let [client, _] = credentials(&cluster).try_into().expect("dev issues two credentials");

@@ -57,6 +57,7 @@ async fn knows_the_namespace(cluster: &Running, node: u64) -> bool {
 }
 
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn a_node_with_an_older_copy_gets_what_it_lacks() {
     let mut cluster = three().await;
     let [client, _] = credentials(&cluster).try_into().expect("dev issues two credentials");
@@ -69,6 +70,7 @@ async fn a_node_with_an_older_copy_gets_what_it_lacks() {
 }
 
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn if_most_nodes_have_older_copies_the_newest_data_stays() {
     let mut cluster = three().await;
     put_back(&mut cluster, &[2, 3]).await;

@@ -2,10 +2,11 @@
 
 use rookery_broker::mqtt::codec::{QoS, ReasonCode};
 
-use crate::harness::{connect, credentials, next_message, three};
+use crate::harness::{connect, credentials, next_message, three, with_all_shards};
 use crate::mqtt::sessions::{session, settled};
 
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn a_node_that_stops_hands_its_sessions_over() {
     let mut cluster = three().await;
     let [who, other] = &credentials(&cluster)[..] else { panic!("dev issues two credentials") };
@@ -26,6 +27,7 @@ async fn a_node_that_stops_hands_its_sessions_over() {
 
 /// A session also gets messages that are published after a restart and before its client returns.
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn a_session_whose_node_died_goes_on_queueing() {
     let mut cluster = three().await;
     // `restart` connects with the first credential to see whether the node serves. So the session must belong to the
@@ -45,6 +47,7 @@ async fn a_session_whose_node_died_goes_on_queueing() {
 }
 
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn what_is_queued_outlives_a_stop_of_everything() {
     let mut cluster = three().await;
     let [who, other] = &credentials(&cluster)[..] else { panic!("dev issues two credentials") };
@@ -66,8 +69,9 @@ async fn what_is_queued_outlives_a_stop_of_everything() {
 }
 
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn a_node_that_stops_leaves_no_group_without_a_leader() {
-    let mut cluster = three().await;
+    let mut cluster = with_all_shards(3).await;
     let stopped = cluster.status(1).await.expect("answers").groups[0].leader.expect("the metadata has a leader");
     cluster.terminate(stopped).await.expect("stops");
     // Without an election, which would begin only after seconds.

@@ -10,6 +10,7 @@ use tokio::process::Command;
 use crate::harness::{Talker, connect, credentials, ended, refusal, script, split, three};
 
 #[tokio::test]
+#[ignore = "interop: needs Python"]
 async fn keys_and_certificates_end_on_every_node() {
     let cluster = three().await;
     let about = |command: &[&'static str]| [&["broker"][..], command, &["--namespace", "demo"]].concat();

@@ -52,6 +52,7 @@ async fn decide(Json(asked): Json<Value>) -> Result<Json<Value>, axum::http::Sta
 }
 
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn clients_log_in_with_other_tokens_and_at_a_login_server() {
     let cluster = three().await;
     let keys = Arc::new(Mutex::new(vec![public(1)]));

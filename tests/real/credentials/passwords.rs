@@ -9,6 +9,7 @@ use serde_json::Value;
 use crate::harness::{connect, ended, refusal, three};
 
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn a_password_is_good_on_every_node_until_it_is_revoked() {
     let cluster = three().await;
     let issue = |rest: &[&'static str]| {

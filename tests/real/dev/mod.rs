@@ -16,7 +16,7 @@ use rookery_edge::client::{Client, ClientError, Options, Scheme, ServerUrl, Trus
 use rustix::process::Signal;
 use serde::Deserialize;
 
-use self::signals::signal;
+pub use self::signals::signal;
 
 /// Time limit for every condition. Only a broken cluster reaches it.
 pub const DEADLINE: Duration = Duration::from_secs(90);
@@ -24,6 +24,8 @@ pub const DEADLINE: Duration = Duration::from_secs(90);
 const START: Duration = Duration::from_secs(240);
 /// Pause between two checks of a condition.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
+/// The pause grows up to this. Many checks start a process, and would otherwise keep a core busy.
+const LONGEST_PAUSE: Duration = Duration::from_millis(400);
 /// Time limit for a CONNECT. A claim may have to wait until the lease of a dead node expires.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -363,8 +365,10 @@ impl Drop for Cluster {
 /// It is not true within [`DEADLINE`].
 pub async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) -> Result<(), HarnessError> {
     let holds = async {
+        let mut pause = LOOK_EVERY;
         while !condition().await {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(pause).await;
+            pause = (pause * 3 / 2).min(LONGEST_PAUSE);
         }
     };
     tokio::time::timeout(DEADLINE, holds).await.map_err(|_| HarnessError::Late(what.to_owned()))
@@ -416,4 +420,6 @@ fn clear_environment(command: &mut Command) {
     for (name, _) in std::env::vars_os().filter(|(name, _)| is_ours(&name.to_string_lossy())) {
         command.env_remove(name);
     }
+    // The default is a worker for each core.
+    command.env("ROOKERY_NODE_WORKERS", "2");
 }

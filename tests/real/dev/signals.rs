@@ -41,7 +41,7 @@ impl Cluster {
     }
 }
 
-pub(super) fn signal(pid: i32, signal: Signal) {
+pub fn signal(pid: i32, signal: Signal) {
     if let Some(pid) = Pid::from_raw(pid).filter(|_| pid > 1) {
         // An error means that the process has ended already.
         let _ = kill_process(pid, signal);

@@ -1,7 +1,6 @@
 //! Destinations of ingests: their trial, the nodes' variables, and MinIO as a real store.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::Stdio;
 
@@ -11,17 +10,16 @@ use tokio::process::{Child, Command};
 
 use super::ingest::{delivered, ingest, is_delivered, key, nodes_die, post, python, status, try_ingest};
 use crate::dev::{Cluster, until};
-use crate::harness::{PROGRAM, Running, Talker, folder, free_address, get, output, run, start_in, tool};
+use crate::harness::{PROGRAM, Running, Talker, folder, free_address, get, output, run, start_in, tool, write_script};
 
 /// A node that has these variables, and none of this machine's credentials.
 async fn start_with(home: &Path, variables: &str) -> Running {
     let (program, home) = (home.join("rookery"), home.display());
     let script = format!(
-        "#!/bin/sh\n[ \"$1\" = dev ] || exec '{PROGRAM}' \"$@\"\n\
+        "[ \"$1\" = dev ] || exec '{PROGRAM}' \"$@\"\n\
          exec env -i HOME='{home}' AWS_EC2_METADATA_DISABLED=true {variables} '{PROGRAM}' \"$@\"\n"
     );
-    fs::write(&program, script).expect("is written");
-    fs::set_permissions(&program, fs::Permissions::from_mode(0o700)).expect("is set");
+    write_script(&program, &script).await;
     start_in(&program, &folder(), 1).await
 }
 
@@ -49,6 +47,7 @@ async fn strict_store(home: &Path, name: &str) -> (Talker, String) {
 }
 
 #[tokio::test]
+#[ignore = "interop: needs Python"]
 async fn a_destination_is_tried_with_the_variables_of_the_node() {
     let home = tempfile::tempdir().expect("a folder");
     let home = home.path();
@@ -80,6 +79,7 @@ async fn a_destination_is_tried_with_the_variables_of_the_node() {
 }
 
 #[tokio::test]
+#[ignore = "interop: needs Python"]
 async fn a_trial_goes_only_where_outbound_allow_permits() {
     let home = tempfile::tempdir().expect("a folder");
     let (_store, url) = strict_store(home.path(), "store").await;
@@ -102,7 +102,7 @@ async fn minio(home: &Path) -> (Child, String) {
 }
 
 #[tokio::test]
-#[ignore = "needs MinIO, which scripts/test --all installs"]
+#[ignore = "long: needs MinIO"]
 async fn minio_gets_what_was_acknowledged_although_nodes_die() {
     let home = tempfile::tempdir().expect("a folder");
     let (_server, url) = minio(home.path()).await;
@@ -110,7 +110,7 @@ async fn minio_gets_what_was_acknowledged_although_nodes_die() {
 }
 
 #[tokio::test]
-#[ignore = "needs MinIO, which scripts/test --all installs"]
+#[ignore = "long: needs MinIO"]
 async fn minio_needs_only_the_documented_rights_and_keeps_nothing_of_a_trial() {
     let home = tempfile::tempdir().expect("a folder");
     let (_server, url) = minio(home.path()).await;

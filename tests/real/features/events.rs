@@ -64,6 +64,7 @@ async fn issue(cluster: &Running, client: &str, rights: &str) -> (String, String
 }
 
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn each_connection_has_two_events_also_when_its_node_dies() {
     let connections = std::env::var("ROOKERY_CONNECTIONS").map_or(600, |it| it.parse::<u32>().expect("a number"));
     let mut cluster = three().await;
@@ -148,6 +149,7 @@ async fn each_connection_has_two_events_also_when_its_node_dies() {
 }
 
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn a_message_that_expires_at_one_node_is_reported_at_another() {
     let cluster = three().await;
     let (mut away, _) = session(&cluster, 1, &issue(&cluster, "valve", "").await, |_| {}).await;

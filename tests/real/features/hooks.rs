@@ -65,6 +65,7 @@ fn refused(published: Result<ReasonCode, ClientError>) -> ReasonCode {
 }
 
 #[tokio::test]
+#[ignore = "interop: needs Node.js"]
 async fn nobody_gets_a_message_that_the_hook_did_not_return() {
     let mut cluster = three().await;
     install(cluster.folder());

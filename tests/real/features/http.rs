@@ -30,6 +30,7 @@ async fn answer(lamp: &mut Client) {
 }
 
 #[tokio::test]
+#[ignore = "interop: needs curl"]
 async fn the_examples_for_http_run_on_different_nodes() {
     let cluster = three().await;
     let [(_, token), lamp] = &credentials(&cluster)[..] else { panic!("dev issues two credentials") };

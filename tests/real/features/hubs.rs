@@ -8,6 +8,7 @@ use tokio::process::Command;
 use crate::harness::{PROGRAM, script, three, tool};
 
 #[tokio::test]
+#[ignore = "interop: needs Azure's SDKs"]
 async fn programs_for_azure_work_with_three_nodes() {
     let cluster = three().await;
     let token_file = cluster.folder().join(&cluster.info().api_token_file);

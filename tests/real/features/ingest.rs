@@ -144,6 +144,7 @@ async fn keys_have_scopes(cluster: &Cluster, sends: &str) {
 }
 
 #[tokio::test]
+#[ignore = "interop: needs DuckDB"]
 async fn what_devices_send_can_be_queried() {
     let cluster = start(1).await;
     let (node, everything) = (cluster.info().node(1), script("ingest/everything.yaml"));
@@ -198,6 +199,7 @@ async fn what_devices_send_can_be_queried() {
 }
 
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn a_mistyped_id_deletes_no_key() {
     let cluster = start(1).await;
     ingest(&cluster, "create readings").await;
@@ -251,6 +253,7 @@ fn has_all_once(delivered: &[(Option<String>, String)], acknowledged: &[String])
 }
 
 #[tokio::test]
+#[ignore = "interop: needs an S3 server"]
 async fn s3_gets_what_was_acknowledged_although_nodes_die() {
     let mut server = Talker::start(&mut python("s3.py"));
     nodes_die(server.line("http://").await).await;

@@ -67,6 +67,7 @@ async fn gets(client: &mut Client, topic: &str, numbers: Range<u32>) {
 }
 
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn links_in_one_cluster_rename_buffer_and_make_no_loop() {
     let cluster = start(1).await;
     let mut second = subscribed(at_new_broker(&cluster, "second", "--set user_properties=off").await, "#").await;
@@ -118,6 +119,7 @@ async fn links_in_one_cluster_rename_buffer_and_make_no_loop() {
 }
 
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn a_link_between_clusters_delivers_once_through_refusals_and_crashes() {
     const COUNT: u32 = 1500;
     let mut several = start_several(&[3, 1]).await;
@@ -166,6 +168,7 @@ async fn a_link_between_clusters_delivers_once_through_refusals_and_crashes() {
 }
 
 #[tokio::test]
+#[ignore = "interop: needs mosquitto"]
 async fn links_to_mosquitto_speak_both_versions_and_outlast_its_restart() {
     let (cluster, at) = (start(1).await, free_address());
     let mosquitto = async || {

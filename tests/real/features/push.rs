@@ -93,6 +93,7 @@ async fn takes(server: &Shared, expected: &[impl ToString]) {
 }
 
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn a_push_subscription_retries_in_order_and_goes_on_after_its_idle_node_is_killed() {
     let mut cluster = three().await;
     let info = cluster.info().clone();

@@ -42,6 +42,7 @@ async fn small_stack(cluster: &Cluster, more: &str) -> String {
 }
 
 #[tokio::test]
+#[ignore = "interop: needs HAProxy, mosquitto and OpenSSL"]
 async fn the_certificates_of_a_factory_are_admitted_until_they_are_revoked() {
     let mut cluster = start(1).await;
     shell(&cluster, FACTORY).await;

@@ -67,6 +67,7 @@ async fn crosses(cluster: &Cluster, at: &str, upstream: &mut Client) {
 }
 
 #[tokio::test]
+#[ignore = "interop: needs mosquitto"]
 async fn clients_see_the_same_messages_and_refusals_after_an_import() {
     let (cluster, [old, central]) = (start(1).await, [(); 2].map(|()| free_address()));
     write(&cluster, "acl", ACL);

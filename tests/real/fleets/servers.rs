@@ -12,6 +12,7 @@ use super::*;
 use crate::harness::{refusal, start};
 
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn servers_get_their_headers_and_a_push_names_the_publisher() {
     let (cluster, (bodies, mut pushed)) = (start(2).await, mpsc::channel::<Value>(16));
     let answer = move |uri: Uri, headers: HeaderMap, body: String| async move {

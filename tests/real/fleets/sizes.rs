@@ -4,6 +4,7 @@ use super::*;
 use crate::harness::{next_message, start};
 
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn the_largest_message_is_forwarded_queued_and_retained() {
     let (cluster, payload) = (start(2).await, "0123456789abcdef".repeat((1 << 20) - 1));
     broker(&cluster, "update", "--set packet_bytes=16777216").await;

@@ -6,6 +6,7 @@ use super::*;
 use crate::harness::{PROGRAM, ended, folder, next_message, refusal, split, three};
 
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn identities_choose_their_client_ids_and_keep_their_sessions_apart() {
     let cluster = three().await;
     broker(&cluster, "access", "--publish in/# --subscribe in/${username}/# --deny in/+/secret").await;
@@ -77,6 +78,7 @@ async fn credentials_admit_many(cluster: &Cluster) {
 }
 
 #[tokio::test]
+#[ignore = "interop: needs mosquitto"]
 async fn dev_admits_anonymous_clients_until_the_owner_ends_that() {
     let mut cluster = Cluster::start_with(PROGRAM.as_ref(), &folder(), 1, &["--anonymous"]).await.expect("starts");
     let mut reader = log_in(&cluster, 1, "reader").await.expect("needs no credential");

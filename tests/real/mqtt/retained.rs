@@ -36,6 +36,7 @@ fn expected(topics: &[(usize, &str)]) -> Vec<(String, String)> {
 }
 
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn a_retained_message_is_at_every_node_and_outlives_kills() {
     let mut cluster = three().await;
     let [subscriber, publisher] = credentials(&cluster).try_into().expect("dev issues two credentials");
@@ -71,6 +72,7 @@ async fn a_retained_message_is_at_every_node_and_outlives_kills() {
 }
 
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn a_subscriber_gets_what_was_acknowledged_or_newer_and_never_older_after_newer() {
     let cluster = three().await;
     // One client ID would reach the limit of takeovers.

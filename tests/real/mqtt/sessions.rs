@@ -68,6 +68,7 @@ async fn a_session_goes_on_at_another_node_with_what_it_missed() {
 }
 
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn the_subscriptions_of_a_session_outlive_its_node() {
     let mut cluster = three().await;
     let [who, other] = &credentials(&cluster)[..] else { panic!("dev issues two credentials") };
@@ -87,6 +88,7 @@ async fn the_subscriptions_of_a_session_outlive_its_node() {
 /// A node that hangs still has its connections and their sessions. It must not continue either after other nodes have
 /// taken over.
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn a_session_whose_node_hangs_goes_on_elsewhere_and_only_there() {
     let cluster = three().await;
     let [who, other] = &credentials(&cluster)[..] else { panic!("dev issues two credentials") };
@@ -123,6 +125,7 @@ pub fn will(topic: &str) -> Option<Will> {
 /// A device publishes "here" as soon as it is connected. The will of its earlier connection must not arrive after that
 /// and stay retained.
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn a_will_comes_before_all_that_the_clients_next_connection_publishes() {
     let mut cluster = three().await;
     let [who, other] = &credentials(&cluster)[..] else { panic!("dev issues two credentials") };

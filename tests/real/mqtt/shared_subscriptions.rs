@@ -43,6 +43,7 @@ async fn publish_all(publisher: &mut Client, name: &str, number: usize) {
 }
 
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn each_message_reaches_one_member_on_whichever_node() {
     let cluster = three().await;
     let mut all = clients(&cluster, 6).await;
@@ -72,6 +73,7 @@ async fn each_message_reaches_one_member_on_whichever_node() {
 }
 
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn what_a_member_did_not_acknowledge_goes_to_members_on_other_nodes() {
     let cluster = three().await;
     let mut all = clients(&cluster, 4).await;

@@ -21,6 +21,7 @@ async fn issue(cluster: &Running, arguments: &[&str]) -> Vec<(String, String)> {
 }
 
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn figures_are_for_those_whose_token_names_them() {
     let cluster = three().await;
     let named = issue(&cluster, &["--client-id", "watcher", "--subscribe", "$SYS/#"]).await;
@@ -42,6 +43,7 @@ async fn figures_are_for_those_whose_token_names_them() {
 }
 
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn limits_are_in_force_when_they_are_set() {
     let cluster = three().await;
     let all = issue(&cluster, &["--number", "40"]).await;
@@ -90,6 +92,7 @@ async fn limits_are_in_force_when_they_are_set() {
 /// The limit "Subscribers per topic" counts the subscribers of the whole cluster, even if several subscribe at the same
 /// moment. It does not count those of a dead node.
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn subscribers_are_limited_over_all_nodes() {
     const MOST: usize = 4;
     let mut cluster = three().await;

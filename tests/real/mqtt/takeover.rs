@@ -5,6 +5,7 @@ use rookery_broker::mqtt::codec::{QoS, ReasonCode};
 use crate::harness::{connect, credentials, ended, next_message, three};
 
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn the_older_connection_gets_0x8e_on_whichever_node_it_is() {
     let cluster = three().await;
     let [client, other] = &credentials(&cluster)[..] else { panic!("dev issues two credentials") };

@@ -42,6 +42,7 @@ pub async fn finds_messages(held: &mut Client) {
 }
 
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn a_new_cluster_goes_on_with_a_backup() {
     let mut cluster = three().await;
     let [who, other] = &credentials(&cluster)[..] else { panic!("dev issues two credentials") };
@@ -120,6 +121,7 @@ async fn recover(config: &Path, answer: &str) -> Output {
 }
 
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn the_last_node_founds_a_new_cluster_with_what_it_has() {
     let mut cluster = three().await;
     // `restart` connects with the first credential to see whether the node serves. So the session must belong to the

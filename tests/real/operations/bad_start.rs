@@ -4,7 +4,8 @@ use std::fs;
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 
-use crate::dev::until;
+use crate::dev::{signal, until};
+use rustix::process::Signal;
 use tokio::process::Command;
 
 use crate::harness::{PROGRAM, folder, free_address, get, output, run};
@@ -119,10 +120,9 @@ async fn a_cluster_starts_however_long_after_it_was_founded() {
     until("it serves", async || is_ready(http).await).await.unwrap_or_else(|error| panic!("{error}"));
     assert!(!founding.exists());
     // SIGHUP asks for changed certificate files. Without such files it does nothing, and must not end the node.
-    let process = node.id().expect("it runs").to_string();
-    for signal in ["-HUP", "-TERM"] {
-        output(Command::new("kill").args([signal, &process])).await;
-    }
+    let process = node.id().expect("it runs") as i32;
+    signal(process, Signal::HUP);
+    signal(process, Signal::TERM);
     let ended = node.wait().await.expect("ends");
     assert!(ended.success(), "only the second signal ends it: {ended}");
     fs::remove_dir_all(&folder).unwrap();
@@ -163,7 +163,9 @@ async fn config_check_fails_if_the_node_cannot_read_its_data_folder() {
     let user = Some(fs::metadata(&folder).unwrap().uid()).filter(|user| *user != 0).unwrap_or(NOBODY);
     chown(&folder, Some(user), None).unwrap();
     let (program, file) = (folder.join("rookery"), settings(&folder, "off", "off"));
-    fs::hard_link(PROGRAM, &program).or_else(|_| fs::copy(PROGRAM, &program).map(drop)).unwrap();
+    if fs::hard_link(PROGRAM, &program).is_err() {
+        output(Command::new("cp").arg(PROGRAM).arg(&program)).await;
+    }
     let command = |arguments: &[&str]| {
         let mut command = Command::new(&program);
         command.args(arguments).arg(&file).uid(user).current_dir(&folder);

@@ -6,6 +6,7 @@ use tokio::process::Command;
 use crate::harness::{credentials, folder, output, start};
 
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn messages_for_absent_subscribers_are_counted_over_each_transport_and_so_is_their_loss() {
     let (cluster, file) = (start(1).await, folder().with_extension("credentials.json"));
     let tokens: Map<_, _> = credentials(&cluster).into_iter().map(|(client, token)| (client, token.into())).collect();

@@ -28,6 +28,7 @@ fn shell(line: &str) -> Command {
 }
 
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn dev_goes_on_in_a_renamed_folder() {
     let base = folder();
     let (old, new) = (base.join("my data"), base.join("it's renamed"));

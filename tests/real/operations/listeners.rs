@@ -9,18 +9,18 @@ use rookery_base::clock::{Clock, SystemClock};
 use rookery_base::ids::ClusterId;
 use rookery_base::rng::SystemRng;
 use rookery_net::pki::ClusterCa;
+use rustix::process::Signal;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, HandshakeKind, RootCertStore};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::process::Command;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::dev::{Cluster, DEADLINE, until};
-use crate::harness::{credentials, free_address, output, reconfigure, start};
+use crate::dev::{Cluster, DEADLINE, signal, until};
+use crate::harness::{credentials, free_address, reconfigure, start};
 use crate::mqtt::bad_packets::connect;
 
 /// Not a broker's host name, so the node uses the certificate files.
@@ -100,6 +100,7 @@ fn write_certificate(folder: &Path, ca: &ClusterCa) {
 }
 
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn a_certificate_changes_under_a_running_node() {
     let mut cluster = start(1).await;
     let folder = cluster.folder().to_owned();
@@ -133,8 +134,7 @@ async fn a_certificate_changes_under_a_running_node() {
     assert!(is_alive(&mut old).await, "the connection from before stays");
 
     write_certificate(&folder, &first);
-    let pid = cluster.info().node(1).pid.to_string();
-    output(Command::new("kill").args(["-HUP", &pid])).await;
+    signal(cluster.info().node(1).pid, Signal::HUP);
     counted(&cluster, "rookery_certificate_reloads_total{result=\"taken\"} 2").await;
     secured(&at, &trusting(&first, &[])).await.expect("the first one is shown again");
     assert!(is_alive(&mut old).await && is_alive(&mut new).await);
@@ -151,6 +151,7 @@ fn proxied(ip: [u8; 4]) -> Vec<u8> {
 }
 
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn several_addresses_proxies_and_shares() {
     let mut cluster = start(1).await;
     let (proxy, v6) = (free_port("127.0.0.1"), std::net::TcpListener::bind("[::1]:0").is_ok());

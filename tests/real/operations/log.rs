@@ -19,6 +19,7 @@ async fn logged(cluster: &Running, nodes: &[u64], words: &str) {
 }
 
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn a_dead_node_is_logged_when_it_goes_and_when_it_is_back() {
     let mut cluster = three().await;
     let started = [lines(&cluster, 1).len(), lines(&cluster, 2).len()];
@@ -39,6 +40,7 @@ async fn a_dead_node_is_logged_when_it_goes_and_when_it_is_back() {
 }
 
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn a_stranger_writes_no_line_of_the_log() {
     let cluster = start(1).await;
     let header = URL_SAFE_NO_PAD.encode(r#"{"alg": "x\nMADE-UP \u001b[31m"}"#);

@@ -42,6 +42,7 @@ async fn log_in(cluster: &Cluster, at: SocketAddr, client: &str, password: &str)
 }
 
 #[tokio::test]
+#[ignore = "interop: needs HAProxy and nginx"]
 async fn haproxy_passes_the_host_name_on_and_nginx_the_address() {
     let (mut cluster, [behind, haproxy, nginx]) = (start(1).await, [(); 3].map(|()| free_address()));
     let (mqtt, folder) = (cluster.info().node(1).mqtt.clone(), cluster.folder().to_owned());
@@ -86,6 +87,7 @@ async fn haproxy_passes_the_host_name_on_and_nginx_the_address() {
 }
 
 #[tokio::test]
+#[ignore = "interop: needs mosquitto"]
 async fn a_default_broker_serves_logins_and_certificates_without_a_host_name() {
     const FLEET: usize = 300;
     let mut cluster = start(1).await;

@@ -10,6 +10,7 @@ use crate::harness::{get, json_of, run, split, start};
 use crate::mqtt::bad_packets::connect;
 
 #[tokio::test]
+#[ignore = "interop: needs mosquitto and OpenSSL"]
 async fn refusals_at_another_node_are_listed_with_their_true_reasons() {
     let mut cluster = start(2).await;
     // The harness starts a node without the default broker that `dev` gives it.

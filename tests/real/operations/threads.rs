@@ -16,6 +16,7 @@ fn feature_threads(pid: i32) -> BTreeSet<String> {
 }
 
 #[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn the_threads_of_a_feature_start_when_it_is_used() {
     let cluster = start(1).await;
     let pid = cluster.info().node(1).pid;

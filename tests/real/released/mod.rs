@@ -16,7 +16,7 @@ use tokio::process::Command;
 use crate::dev::{Cluster, until};
 use crate::features::ingest::{http, post};
 use crate::harness::{
-    PROGRAM, connect, folder, free_address, get, json_of, next_message, output, refusal, split, start_in,
+    PROGRAM, connect, folder, free_address, get, json_of, next_message, output, refusal, split, start_in, write_script,
 };
 use crate::mqtt::sessions::session;
 
@@ -226,9 +226,7 @@ fn choose_free_ports(data: &Path, base: &Path) {
 async fn a_year_ahead(folder: &Path) -> PathBuf {
     let (clock, program) = (folder.join("later.so"), folder.join("rookery"));
     output(Command::new("cc").args(["-shared", "-fPIC", "-o"]).args([&clock, &released("later.c")])).await;
-    // A shell writes it: while this process had the file open, it could not be run.
-    let script = r#"printf '#!/bin/sh\nLD_PRELOAD="%s" exec "%s" "$@"\n' "$1" "$2" > "$3" && chmod +x "$3""#;
-    output(Command::new("sh").args(["-c", script, "sh"]).args([&clock, Path::new(PROGRAM), &program])).await;
+    write_script(&program, &format!("LD_PRELOAD='{}' exec '{PROGRAM}' \"$@\"", clock.display())).await;
     program
 }
 

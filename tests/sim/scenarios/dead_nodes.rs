@@ -87,11 +87,13 @@ fn six_nodes_lose_three_in_turn(replicas: u32) {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn six_nodes_with_three_replicas_lose_three_in_turn() {
     six_nodes_lose_three_in_turn(3);
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn six_nodes_with_five_replicas_lose_three_in_turn() {
     six_nodes_lose_three_in_turn(5);
 }

@@ -91,6 +91,7 @@ fn clients_at_home_wait_for_no_other_region_and_others_reach_the_home() {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn a_far_client_that_reads_nothing_delays_no_other_and_a_drain_sends_far_clients_away() {
     scene_at(Home::StopsCutOff, |s| {
         // The home has three nodes, so two of these share a tunnel.
@@ -170,6 +171,7 @@ fn a_revocation_is_not_acknowledged_during_a_cut_and_takes_effect_after_it() {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn a_node_that_starts_during_a_cut_gets_the_revocations_and_the_limit_of_its_home() {
     scene_at(Home::ServesCutOff, |s| {
         s.ended(7);
@@ -193,6 +195,7 @@ fn a_node_that_starts_during_a_cut_gets_the_revocations_and_the_limit_of_its_hom
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn a_home_that_is_cut_off_bears_the_loss_of_a_node() {
     scene_at(Home::ServesCutOff, |s| {
         let old = s.subscribes(s.kept("bob", 4), "t", ExactlyOnce);
@@ -209,6 +212,7 @@ fn a_home_that_is_cut_off_bears_the_loss_of_a_node() {
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn a_broker_that_survives_its_region_commits_in_one_round_trip_and_outlives_it() {
     scene_at(Home::SurvivesRegion, |s| {
         assert!(s.leader(SHARD).is_some_and(|node| HOME.contains(&node)));

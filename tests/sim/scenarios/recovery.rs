@@ -67,6 +67,7 @@ fn a_shard_goes_on_from_a_replica_that_is_behind_and_no_client_id_is_served_twic
 }
 
 #[test]
+#[ignore = "long: slow"]
 fn a_home_goes_on_from_its_last_node() {
     scene_at(Home::ServesCutOff, |s| {
         s.away("kay", 1, AtLeastOnce);

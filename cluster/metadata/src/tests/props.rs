@@ -115,6 +115,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "cluster: slow"]
     fn refusals_and_retries_change_nothing(commands in commands()) {
         let mut state = State::default();
         let mut first = std::collections::BTreeMap::new();

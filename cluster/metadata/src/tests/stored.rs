@@ -126,7 +126,7 @@ fn a_snapshot_and_a_backup_have_them() {
 
 /// What is asserted is loose. `--nocapture` prints the figures.
 #[test]
-#[ignore = "a measurement"]
+#[ignore = "manual: a measurement"]
 #[expect(clippy::disallowed_methods, reason = "it measures real time")]
 fn a_hundred_thousand() {
     let resident = || {

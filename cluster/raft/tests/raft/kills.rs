@@ -52,6 +52,7 @@ async fn writer(client: u64, usable: Nodes, stop: Arc<AtomicBool>) -> BTreeSet<(
 }
 
 #[test]
+#[ignore = "cluster: waits for ten elections"]
 fn nothing_acknowledged_is_lost_when_leaders_are_killed() {
     // Small, so that snapshots and purges happen meanwhile.
     let kept = |_: &_| Kept { snapshot_bytes: 100_000, ..Kept::default() };

@@ -8,6 +8,7 @@ use crate::harness::{Cluster, GROUP, eventually};
 use crate::ledger::command;
 
 #[test]
+#[ignore = "cluster: waits for timeouts"]
 fn a_leader_that_is_cut_off_neither_reads_nor_confirms_and_loses_nothing_that_was_acknowledged() {
     let mut cluster = Cluster::of(3);
     for round in 0..2 {

@@ -116,6 +116,7 @@ fn a_read_index_sees_what_was_acknowledged_anywhere() {
 }
 
 #[test]
+#[ignore = "cluster: waits for timeouts"]
 fn only_a_leader_with_a_quorum_confirms_its_leadership() {
     let mut cluster = Cluster::of(3);
     let leader = cluster.leader();

@@ -130,7 +130,7 @@ impl Shards {
 }
 
 #[test]
-#[ignore = "a measurement"]
+#[ignore = "manual: a measurement"]
 fn three_nodes() {
     let mut shards = Shards::new(3, 16, 3);
     shards.publish("16 shards, batches of 20", &shards.own_topics(), (1000, 20, 3));
@@ -141,7 +141,7 @@ fn three_nodes() {
 }
 
 #[test]
-#[ignore = "a measurement"]
+#[ignore = "manual: a measurement"]
 fn ten_million_messages_for_100_000_sessions() {
     let mut shards = Shards::new(1, 16, 6250);
     shards.publish("queued", &shards.own_topics(), (1250, 500, 2));
@@ -150,7 +150,7 @@ fn ten_million_messages_for_100_000_sessions() {
 }
 
 #[test]
-#[ignore = "a measurement"]
+#[ignore = "manual: a measurement"]
 fn a_thousand_broadcasts_to_100_000_sessions() {
     let mut shards = Shards::new(1, 16, 6250);
     shards.publish("queued", &[BROADCAST.to_owned()], (100, 10, 1));

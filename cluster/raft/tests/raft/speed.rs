@@ -36,13 +36,13 @@ fn report(cluster: &Cluster) {
 }
 
 #[test]
-#[ignore = "a measurement"]
+#[ignore = "manual: a measurement"]
 fn speed_of_three_nodes_without_disk() {
     report(&Cluster::of(3));
 }
 
 #[test]
-#[ignore = "a measurement"]
+#[ignore = "manual: a measurement"]
 fn speed_of_three_nodes_with_fsync() {
     let dir = std::env::temp_dir().join(format!("rookery-speed-{}", std::process::id()));
     let cluster = Cluster::with(3, |node| {
@@ -63,7 +63,7 @@ pub fn ticks() -> u64 {
 }
 
 #[test]
-#[ignore = "a measurement"]
+#[ignore = "manual: a measurement"]
 fn speed_idle_groups_cost_little() {
     let mut cluster = Cluster::of(3);
     let members = [1, 2, 3].map(NodeId);

@@ -43,7 +43,7 @@ const TEXT: &str = "some text that is long enough to fill a segment before too l
 /// Not a test itself: the tests start this process and kill it. It prints which entries are on disk. Before it removes
 /// entries, it prints where. It ends when the disk fails, as a node does.
 #[test]
-#[ignore = "the process that the other tests kill"]
+#[ignore = "manual: the process that the other tests kill"]
 fn child() {
     let dir = PathBuf::from(std::env::var_os(CHILD).unwrap());
     #[expect(clippy::disallowed_methods, reason = "this test is a process of its own")]

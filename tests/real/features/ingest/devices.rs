@@ -48,6 +48,7 @@ pub async fn rebuild(cluster: &Cluster, ingest_name: &str, view: &str, flags: &s
 }
 
 #[tokio::test]
+#[ignore = "interop: needs DuckDB"]
 async fn devices_give_the_right_rows_also_in_a_view_that_is_added_later() {
     let cluster = three().await;
     let created = ingest(&cluster, "create home --seal-age 100ms").await;

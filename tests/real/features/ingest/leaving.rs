@@ -56,6 +56,7 @@ async fn last_words(cluster: &Cluster, node: u64) -> String {
 }
 
 #[tokio::test]
+#[ignore = "interop: needs DuckDB"]
 async fn a_drain_and_a_removal_wait_for_the_backlog() {
     let cluster = three().await;
     let ((key, folder), at) = (create(&cluster, "readings", "").await, &cluster.info().node(3).rest);
@@ -88,6 +89,7 @@ async fn a_drain_and_a_removal_wait_for_the_backlog() {
 }
 
 #[tokio::test]
+#[ignore = "long: slow"]
 async fn a_backlog_outlasts_restarts_and_the_removal_of_a_dead_node() {
     let mut cluster = start(5).await;
     let (copied, single) = (create(&cluster, "copied", " --replicated").await, create(&cluster, "single", "").await);

@@ -53,7 +53,7 @@ fn an_absent_session_takes_little_memory_and_is_not_copied() {
 }
 
 #[test]
-#[ignore = "a measurement"]
+#[ignore = "manual: a measurement"]
 fn one_of_16_shards_of_a_million_sessions() {
     let (state, bytes) = with_bytes_each(|| fleet(62_500));
     let snapshot = state.snapshot();

@@ -25,7 +25,7 @@ async fn a_port_in_use_is_named_and_nothing_is_started() {
 }
 
 #[tokio::test]
-#[ignore = "needs IPv6: scripts/test runs it if the machine has that"]
+#[ignore = "interop: needs IPv6"]
 async fn ipv6_serves_both_families() {
     let config = ListenersConfig { mqtt: vec!["[::]:0".parse().unwrap()], ..ListenersConfig::default() };
     let mailbox: Arc<Mailbox> = Arc::default();

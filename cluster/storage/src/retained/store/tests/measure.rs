@@ -7,7 +7,7 @@ use super::watched::{Watch, Watched, page, pull};
 use super::*;
 
 #[test]
-#[ignore = "a measurement; ROOKERY_RETAINED sets the number of messages"]
+#[ignore = "manual: a measurement; ROOKERY_RETAINED sets the number of messages"]
 fn ten_million_messages() {
     let count = std::env::var("ROOKERY_RETAINED").map_or(10_000_000, |it| it.parse::<u64>().unwrap());
     let (dir, watch) = (std::env::temp_dir().join(format!("retained-{}", std::process::id())), Arc::<Watch>::default());
