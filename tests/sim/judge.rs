@@ -60,8 +60,7 @@ impl World {
 
     /// Judges a random run.
     pub fn judge(&self) -> Summary {
-        let lists = concat!(include_str!("../../jepsen/known.toml"), include_str!("../../jepsen/known-0.1.0.toml"));
-        let known: KnownFile = toml::from_str(lists).expect("the known violations");
+        let known: KnownFile = toml::from_str(include_str!("../../jepsen/known.toml")).expect("the known violations");
         let (verdict, mut failures) = self.verdict(&known.violation, &[]);
         let (history, mut counts) = (self.history.borrow(), BTreeMap::new());
         let mut count = |what: String, count: u64| *counts.entry(what).or_default() += count;
