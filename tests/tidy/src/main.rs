@@ -9,6 +9,7 @@ mod links;
 mod metrics;
 mod purity;
 mod source;
+mod tiers;
 mod worker_core;
 
 /// A file of the tree: its path from the root, with `/`, and its text.
@@ -28,7 +29,7 @@ fn walk(folder: &Path, found: &mut Vec<PathBuf>) {
     for entry in fs::read_dir(folder).unwrap_or_else(|e| panic!("{}: {e}", folder.display())) {
         let path = entry.expect("a folder's entry is readable").path();
         let name = path.file_name().expect("an entry has a name").to_string_lossy().into_owned();
-        let hidden = name.starts_with('.') && name != ".ci" && name != ".config";
+        let hidden = name.starts_with('.') && name != ".ci";
         if path.is_dir() && !hidden && !SKIPPED.contains(&name.as_str()) {
             walk(&path, found);
         } else if path.is_file() {
