@@ -47,7 +47,6 @@ async fn cli(cluster: &Cluster, words: &str) -> Value {
 }
 
 #[tokio::test]
-#[ignore = "cluster: starts real nodes"]
 async fn a_request_that_began_before_a_revocation_is_refused_after_it() {
     let cluster = start(1).await;
     let has_hub = async || cluster.cli(1, &["hub", "create", "chat"]).await.is_ok();

@@ -50,7 +50,6 @@ async fn a_revocation_on_one_node_ends_the_connection_on_another() {
 
 /// Somebody with access to a node's data folder needs no API token on that machine.
 #[tokio::test]
-#[ignore = "cluster: starts real nodes"]
 async fn who_owns_a_node_makes_an_api_token() {
     let cluster = start(1).await;
     let data = cluster.folder().join("node-1");

@@ -199,7 +199,6 @@ async fn what_devices_send_can_be_queried() {
 }
 
 #[tokio::test]
-#[ignore = "cluster: starts real nodes"]
 async fn a_mistyped_id_deletes_no_key() {
     let cluster = start(1).await;
     ingest(&cluster, "create readings").await;

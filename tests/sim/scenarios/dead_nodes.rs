@@ -40,6 +40,7 @@ impl Scene {
 }
 
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn five_nodes_bear_two_failures_at_once_and_can_remove_both() {
     scene_of(
         |shape| (shape.nodes, shape.workers) = (5, 1),
@@ -99,6 +100,7 @@ fn six_nodes_with_five_replicas_lose_three_in_turn() {
 }
 
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn nothing_moves_while_a_region_is_cut_off() {
     scene_of(
         |shape| (shape.nodes, shape.workers, shape.distance) = (6, 1, ms(2)),
@@ -115,6 +117,7 @@ fn nothing_moves_while_a_region_is_cut_off() {
 }
 
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn a_new_replica_waits_for_room_on_its_disk() {
     scene_of(
         |shape| (shape.nodes, shape.workers) = (4, 1),

@@ -27,6 +27,7 @@ impl Scene {
 }
 
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn a_drained_node_sends_its_clients_away_at_its_rate_and_nobody_else_waits() {
     scene(|s| {
         let clients: Vec<&str> = CLIENTS.split(' ').skip(1).collect();
@@ -62,6 +63,7 @@ fn a_drained_node_sends_its_clients_away_at_its_rate_and_nobody_else_waits() {
 }
 
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn a_drain_outlasts_a_restart_unless_it_was_made_for_one() {
     scene(|s| {
         assert_eq!([s.drains(C, 0, false), s.drains(C, 0, true), s.drains(B, 0, true)], [Ok(()); 3]);

@@ -3,6 +3,7 @@
 use super::*;
 
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn a_flapping_leader_is_quarantined_and_returns_when_its_links_are_steady() {
     scene(|s| {
         let subscriber = s.up("ann", A);
@@ -39,6 +40,7 @@ fn a_flapping_leader_is_quarantined_and_returns_when_its_links_are_steady() {
 }
 
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn cuts_of_less_than_a_second_quarantine_the_metadata_leader_and_no_other_node() {
     scene(|s| {
         let bystanders = [s.up("ann", A), s.up("bob", B)];

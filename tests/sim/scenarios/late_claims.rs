@@ -33,6 +33,7 @@ fn r05_a_slow_claim_does_not_displace_a_later_connection() {
 
 /// The node has given the stream up, and a copy of the claim has arrived over a new one.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn r13_a_claim_whose_number_is_spent_does_nothing() {
     scene(|s| claim_comes_late(s, true));
 }

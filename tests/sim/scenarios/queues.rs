@@ -66,6 +66,7 @@ fn acknowledged_messages_outlive_a_power_failure_of_all_nodes() {
 }
 
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn a_session_resumes_in_three_round_trips() {
     scene_of(
         |shape| shape.distance = ms(50),
@@ -82,6 +83,7 @@ fn a_session_resumes_in_three_round_trips() {
 }
 
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn no_puback_leaves_before_a_majority_has_synced_and_others_do_not_wait() {
     scene(|s| {
         s.away("kay", A, AtLeastOnce);
@@ -98,6 +100,7 @@ fn no_puback_leaves_before_a_majority_has_synced_and_others_do_not_wait() {
 
 /// The leader commits publishes whose answers never arrive, and dies. Its filters must not go with it.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn publishes_are_queued_once_and_in_order_through_a_change_of_the_leader() {
     scene(|s| {
         s.away("kay", C, AtLeastOnce);
@@ -118,6 +121,7 @@ fn publishes_are_queued_once_and_in_order_through_a_change_of_the_leader() {
 }
 
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn suback_waits_until_every_node_has_the_shards_filter() {
     scene(|s| {
         let (kay, lou, publisher) = (s.kept("kay", A), s.subscribed("lou", A, "t"), s.up("ann", B));
@@ -136,6 +140,7 @@ fn suback_waits_until_every_node_has_the_shards_filter() {
 
 /// Two nodes have no replica, and the leader changes while messages flow.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn a_connected_session_gets_each_message_once_from_changing_leaders() {
     scene_of(
         |shape| shape.nodes = 5,
@@ -158,6 +163,7 @@ fn a_connected_session_gets_each_message_once_from_changing_leaders() {
 }
 
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn a_takeover_repeats_only_what_was_sent_and_not_acknowledged() {
     scene(|s| {
         let first = s.subscribes(s.admitted("kay", A, Terms { window: 2, ..Terms::KEEP }), "t", AtLeastOnce);
@@ -176,6 +182,7 @@ fn a_takeover_repeats_only_what_was_sent_and_not_acknowledged() {
 }
 
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn after_a_crash_the_unreported_messages_come_again_with_dup() {
     scene(|s| {
         let (first, publisher) = (s.subscribes(s.kept("kay", A), "t", AtLeastOnce), s.up("ann", B));
@@ -196,6 +203,7 @@ fn after_a_crash_the_unreported_messages_come_again_with_dup() {
 
 /// With a PUBREL before the commit, the client would forget the message, and get it again after the crash.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn pubrel_waits_until_the_shard_has_the_pubrec() {
     scene(|s| {
         let (first, publisher) = (s.subscribes(s.kept("kay", A), "t", ExactlyOnce), s.kept("ann", B));
@@ -216,6 +224,7 @@ fn pubrel_waits_until_the_shard_has_the_pubrec() {
 }
 
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn a_new_session_has_none_of_the_old_ones_messages_or_filters() {
     scene(|s| {
         s.away("kay", A, AtLeastOnce);
@@ -235,6 +244,7 @@ fn a_new_session_has_none_of_the_old_ones_messages_or_filters() {
 }
 
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn a_retained_message_for_a_new_subscription_outlives_the_subscribers_node() {
     scene(|s| {
         let retained = [s.publish_sized(s.up("ann", B), "t", 0, true)];

@@ -19,6 +19,7 @@ fn r01_a_shard_without_a_quorum_keeps_what_it_granted() {
 
 /// Without group 0 no lease is renewed: every node closes its clients before anybody could take them over.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn r01_without_group_0_all_leases_run_out() {
     scene(|s| {
         let all = [s.up("ann", A), s.up("bob", B), s.up("cid", C)];
@@ -31,6 +32,7 @@ fn r01_without_group_0_all_leases_run_out() {
 
 /// One node is the same program.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn r01_one_node_alone() {
     scene_of(
         |shape| shape.nodes = 1,

@@ -20,6 +20,7 @@ fn r03_clients_of_a_restarted_node_come_back_at_once() {
 
 /// Restarting everything locks nobody out.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn r03_restarting_everything_locks_nobody_out() {
     scene(|s| {
         let clients = [("ann", A), ("bob", B), ("cid", C)];
@@ -36,6 +37,7 @@ fn r03_restarting_everything_locks_nobody_out() {
 
 /// A dead node's clients are free once its lease has run out, without a sweep.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn r03_claims_of_a_dead_node_are_free_by_comparison() {
     scene(|s| {
         s.up("ann", A);
@@ -50,6 +52,7 @@ fn r03_claims_of_a_dead_node_are_free_by_comparison() {
 
 /// Saved sessions cannot be loaded under an incarnation that has ended, so the node must not wait for that.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn r03_a_node_that_loses_its_lease_while_it_starts_begins_again() {
     scene_of(
         |shape| shape.distance = ms(20),
@@ -71,6 +74,7 @@ fn r03_a_node_that_loses_its_lease_while_it_starts_begins_again() {
 
 /// All nodes would wait for a new incarnation, which cannot serve before the workers of the last one have ended.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn r03_a_node_with_a_hung_worker_registers_no_incarnation() {
     scene(|s| {
         let bob = s.up("bob", B);

@@ -20,6 +20,7 @@ fn r04_a_revocation_is_sent_until_it_is_released() {
 
 /// A leader of the shard that knows nothing of what its predecessor sent starts from the state alone.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn r04_a_new_shard_leader_goes_on_revoking() {
     scene(|s| {
         s.up("ann", A);
@@ -36,6 +37,7 @@ fn r04_a_new_shard_leader_goes_on_revoking() {
 
 /// A node with a stalled worker stops renewing its lease, so the worker's clients can connect elsewhere.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn r04_a_worker_that_stands_still_costs_the_lease() {
     scene(|s| {
         let old = s.up("ann", A);
@@ -49,6 +51,7 @@ fn r04_a_worker_that_stands_still_costs_the_lease() {
 
 /// A node that hears no revocation is reported, and its lease not renewed.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn r04_a_revocation_not_carried_out_is_reported() {
     scene(|s| {
         let old = s.up("ann", A);
@@ -69,6 +72,7 @@ fn r04_a_revocation_not_carried_out_is_reported() {
 /// Several notices of one revocation wait for a worker that stood still, and the old client takes nothing: the
 /// second notice must not give the claim back before 0x8E had its time.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn r04_a_repeated_revocation_does_not_overtake_the_flush() {
     scene(|s| {
         let old = s.subscribed("ann", A, "t");

@@ -19,6 +19,7 @@ fn r05_a_claim_that_waits_is_replaced_by_a_newer_one() {
 
 /// A grant whose connection is gone is given back.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn r05_a_grant_for_a_connection_that_is_gone_is_released() {
     scene(|s| {
         s.up("ann", A);
@@ -36,6 +37,7 @@ fn r05_a_grant_for_a_connection_that_is_gone_is_released() {
 
 /// A notice of a grant is lost: the one that waits asks again.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn r05_who_waits_asks_again() {
     scene(|s| {
         s.up("ann", A);
@@ -50,6 +52,7 @@ fn r05_who_waits_asks_again() {
 
 /// Takeovers of one client ID are rate-limited: 0x9F.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn r05_takeovers_that_come_too_fast_are_refused() {
     scene(|s| {
         let mut refused = 0;
@@ -67,6 +70,7 @@ fn r05_takeovers_that_come_too_fast_are_refused() {
 
 /// A client that comes back at once goes on with its claim; who wants it elsewhere gets it.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn r05_a_client_that_comes_back_goes_on_with_its_claim() {
     scene(|s| {
         let first = s.up("ann", A);

@@ -18,6 +18,7 @@ fn r08_a_slow_subscriber_holds_back_nobody() {
 
 /// The same for one whose window is one message wide.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn r08_a_narrow_subscriber_gets_all_in_order() {
     scene(|s| {
         let narrow = s.subscribes(s.admitted("ann", A, Terms { window: 1, ..Terms::CLEAN }), "t", AtLeastOnce);

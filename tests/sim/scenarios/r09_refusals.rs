@@ -21,6 +21,7 @@ fn r09_a_publish_that_a_live_node_does_not_take_closes_its_publisher() {
 
 /// It is out of reach and its incarnation ends: nothing is owed to it any more.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn r09_a_node_whose_incarnation_ended_is_owed_nothing() {
     scene(|s| {
         s.subscribed("ann", B, "t");
@@ -38,6 +39,7 @@ fn r09_a_node_whose_incarnation_ended_is_owed_nothing() {
 
 /// On the minority side no QoS 1 is acknowledged that a subscriber on the other side should have.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn r09_a_minority_acknowledges_nothing_for_the_others() {
     scene(|s| {
         let (ann, publisher) = (s.subscribed("ann", B, "t"), s.up("bob", A));

@@ -21,6 +21,7 @@ fn r10_a_stream_resumes_from_the_last_batch_seen() {
 
 /// A worker that stands still fills up: its publisher waits, the others do not.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn r10_a_full_destination_pauses_only_who_fills_it() {
     scene(|s| {
         let slow = s.subscribed("ann", B, "big");

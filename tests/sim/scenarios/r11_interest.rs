@@ -22,6 +22,7 @@ fn r11_the_barrier_with_a_flapping_peer() {
 
 /// A peer's workers stand still: SUBACK waits for them, not only for their node.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn r11_the_barrier_waits_for_the_workers() {
     scene(|s| {
         let ann = s.up("ann", A);
@@ -36,6 +37,7 @@ fn r11_the_barrier_waits_for_the_workers() {
 
 /// Sleeping workers get the filter without running, and use it for the first publish that they read.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn r11_the_barrier_does_not_wake_sleeping_workers() {
     scene(|s| {
         let (ann, bob) = (s.up("ann", A), s.up("bob", B));
@@ -50,6 +52,7 @@ fn r11_the_barrier_does_not_wake_sleeping_workers() {
 
 /// A live peer that is out of reach: the filter gets 0x83 at the barrier's timeout.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn r11_the_barrier_ends_at_its_timeout() {
     scene(|s| {
         let ann = s.up("ann", A);
@@ -64,6 +67,7 @@ fn r11_the_barrier_ends_at_its_timeout() {
 
 /// A peer whose incarnation ends is waited for no longer.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn r11_the_barrier_does_not_wait_for_the_dead() {
     scene(|s| {
         let ann = s.up("ann", A);
@@ -87,6 +91,7 @@ fn publish_at_a_node_without_a_snapshot(s: &Scene) -> (Conn, Message) {
 
 /// A starting node takes no publish before it has the snapshot of every live peer.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn r11_no_publish_before_every_snapshot() {
     scene(|s| {
         let ann = s.subscribed("ann", A, "t");
@@ -102,6 +107,7 @@ fn r11_no_publish_before_every_snapshot() {
 
 /// As above, but the two do not reach each other for long: the publisher is told to go elsewhere, not left waiting.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn r11_who_is_not_read_for_long_is_told() {
     scene(|s| {
         let (publisher, message) = publish_at_a_node_without_a_snapshot(&s);
@@ -113,6 +119,7 @@ fn r11_who_is_not_read_for_long_is_told() {
 
 /// On a broken stream the last interest is kept: a publish waits for the stream, it is not taken for unwanted.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn r11_a_broken_stream_keeps_the_last_interest() {
     scene(|s| {
         let (ann, publisher) = (s.subscribed("ann", A, "t"), s.up("bob", B));

@@ -27,6 +27,7 @@ fn r12_what_comes_while_a_client_is_away_waits_for_it() {
 
 /// The client's last node dies.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn r12_a_session_whose_node_died_goes_on_with_its_subscriptions() {
     scene(|s| {
         let publisher = s.up("bob", B);
@@ -46,6 +47,7 @@ fn r12_a_session_whose_node_died_goes_on_with_its_subscriptions() {
 
 /// A session ends with its time, not before: shard time is read seldom while another one waits for ever.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn r12_a_session_ends_in_its_time() {
     scene(|s| {
         s.hang_up(s.admitted("lou", B, Terms { expiry: 100, ..Terms::KEEP }));
@@ -65,6 +67,7 @@ fn r12_a_session_ends_in_its_time() {
 
 /// A clean start ends what was there, wherever it was kept.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn r12_a_clean_start_ends_the_session() {
     scene(|s| {
         s.hang_up(s.subscribes(s.kept("kay", A), "t", AtLeastOnce));

@@ -22,6 +22,7 @@ fn r13_a_publish_that_is_sent_again_at_another_node_is_delivered_once() {
 
 /// The subscriber's connection is gone in every moment of its handshakes.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn r13_a_delivery_that_is_sent_again_from_another_node_is_one() {
     scene(|s| {
         let (publisher, exact) = (s.up("bob", C), s.kept("lou", B));
@@ -40,6 +41,7 @@ fn r13_a_delivery_that_is_sent_again_from_another_node_is_one() {
 /// The publisher comes back elsewhere while the subscriber's node has not accepted what it sent: its PUBREC must not come
 /// before that.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn r13_a_publish_that_moved_is_not_acknowledged_before_it_is_accepted() {
     scene(|s| {
         let (to, kay) = (s.subscribed("ann", B, "t"), s.kept("kay", A));

@@ -25,6 +25,7 @@ fn r14_nothing_is_lost_and_nothing_comes_twice_while_a_session_moves() {
 /// The client gets a message from its old node, and moves. The copy for another subscriber at the new node is still on
 /// its way: the client must not get that one, too.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn r14_what_the_client_had_before_does_not_come_again_from_its_new_node() {
     scene(|s| {
         let (other, publisher) = (s.subscribed("ann", B, "t"), s.kept("lou", C));

@@ -32,6 +32,7 @@ fn r16_the_wills_of_a_dead_nodes_clients_come_once() {
 
 /// A will is published after a lost connection and after a takeover, but not after a DISCONNECT.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn r16_a_will_comes_after_a_loss_and_not_after_a_goodbye() {
     scene(|s| {
         let watcher = s.watcher(B);
@@ -50,6 +51,7 @@ fn r16_a_will_comes_after_a_loss_and_not_after_a_goodbye() {
 /// A will waits for its delay. If the client resumes the session in time, it is not published. If the client begins a
 /// new session, it is published at once.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn r16_a_will_waits_for_its_delay() {
     scene(|s| {
         let (watcher, delayed) = (s.watcher(B), Terms { will: Some(4), ..Terms::KEEP });
@@ -75,6 +77,7 @@ fn r16_a_will_waits_for_its_delay() {
 /// The leader of the shard dies between the publishing of a will and its confirmation: its successor publishes it once
 /// more, as the same one.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn r16_a_will_whose_confirmation_is_lost_with_the_leader() {
     scene(|s| {
         let (watcher, kay) = (s.watcher(B), s.admitted("kay", A, WILL));

@@ -31,6 +31,7 @@ impl Scene {
 }
 
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn a_shard_goes_on_from_a_replica_that_is_behind_and_no_client_id_is_served_twice() {
     scene_of(
         |shape| (shape.nodes, shape.workers) = (5, 1),

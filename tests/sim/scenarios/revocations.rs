@@ -28,6 +28,7 @@ fn a_client_is_revoked_at_a_node_whose_clock_is_behind() {
 }
 
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn a_client_is_revoked_whose_credential_came_from_a_clock_that_is_ahead() {
     revoke_client_with_clocks(DAY, 0);
 }

@@ -23,6 +23,7 @@ fn finds_clocks_that_drift_more_than_leases_bear() {
 
 /// The end of the shards' log is gone, as if the last syncs had been skipped. The log takes that for a torn write.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn finds_a_log_that_has_lost_what_was_durable() {
     scene(|s| {
         let (disk, folder) = (s.machine(A).disk.clone(), s.machine(A).config.node.data_dir.join("shards"));
@@ -39,6 +40,7 @@ fn finds_a_log_that_has_lost_what_was_durable() {
 }
 
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn finds_a_queue_that_is_lost() {
     scene(|s| {
         s.hang_up(s.subscribes(s.kept("kay", A), "t", AtLeastOnce));

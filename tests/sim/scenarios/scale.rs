@@ -19,6 +19,7 @@ impl Scene {
 }
 
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn an_operation_concerns_only_the_nodes_that_it_needs() {
     scene_of(
         |shape| (shape.nodes, shape.workers) = (NODES, 1),

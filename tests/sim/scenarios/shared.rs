@@ -46,6 +46,7 @@ fn shared_one_member_of_all_nodes_gets_it() {
 
 /// A member leaves with unacknowledged messages. Another member gets them.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn shared_what_a_member_leaves_goes_to_another() {
     scene(|s| {
         let mute = s.member("gil", B);
@@ -61,6 +62,7 @@ fn shared_what_a_member_leaves_goes_to_another() {
 
 /// A member with a full window leaves. Another member also gets the messages that were queued for it.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn shared_what_waits_for_a_member_that_leaves_goes_to_another() {
     scene(|s| {
         let narrow = s.subscribes(s.admitted("gil", B, NARROW), GROUP, AtLeastOnce);
@@ -77,6 +79,7 @@ fn shared_what_waits_for_a_member_that_leaves_goes_to_another() {
 /// A member acknowledges nothing, and a message of one group fills its window. A message of its second group waits in
 /// its queue and is not lost.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn shared_what_waits_behind_another_group_is_not_lost() {
     scene(|s| {
         let narrow = s.subscribes(s.admitted("gil", B, NARROW), "$share/other/u", AtLeastOnce);
@@ -96,6 +99,7 @@ fn shared_what_waits_behind_another_group_is_not_lost() {
 /// A member publishes two messages and disconnects at once. Its worker gives it the second message, then reads the
 /// DISCONNECT, and gives this message to the remaining member, too.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn shared_a_member_leaves_in_the_turn_that_it_is_given_something() {
     scene_of(
         |shape| shape.workers = 1,
@@ -113,6 +117,7 @@ fn shared_a_member_leaves_in_the_turn_that_it_is_given_something() {
 /// A member gets a message at QoS 2 and continues its session on a new connection: no other member gets the message.
 /// The publisher's node dies during the handshake, and the publisher repeats the message.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn shared_a_session_that_goes_on_is_one_member() {
     scene(|s| {
         let ned = s.subscribes(s.kept("ned", B), GROUP, ExactlyOnce);
@@ -133,6 +138,7 @@ fn shared_a_session_that_goes_on_is_one_member() {
 
 /// A node dies with its member. Once the node's incarnation is over, the remaining member gets all messages.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn shared_members_of_a_node_that_is_gone_get_nothing() {
     scene(|s| {
         s.member("gil", B);

@@ -43,6 +43,7 @@ fn a_full_queue_drops_the_oldest_messages_if_its_broker_says_so() {
 }
 
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn a_full_queue_refuses_publishes_until_it_has_room_if_its_broker_says_so() {
     limited(&[("queue_messages", "2"), ("queue_full", "refuse")], |s| {
         s.away("kay", A, AtLeastOnce);
@@ -59,6 +60,7 @@ fn a_full_queue_refuses_publishes_until_it_has_room_if_its_broker_says_so() {
 }
 
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn absent_clients_that_fill_the_brokers_queues_do_not_stop_a_connected_one() {
     limited(&[("queued_messages", "16")], |s| {
         s.away("kay", A, AtLeastOnce);
@@ -76,6 +78,7 @@ fn absent_clients_that_fill_the_brokers_queues_do_not_stop_a_connected_one() {
 }
 
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn messages_expire_while_their_client_is_away_and_make_room() {
     limited(&[("queue_messages", "3"), ("queue_age_s", "5")], |s| {
         s.away("kay", A, AtLeastOnce);
@@ -92,6 +95,7 @@ fn messages_expire_while_their_client_is_away_and_make_room() {
 }
 
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn publishes_for_queues_are_refused_while_a_replicas_disk_is_at_its_reserve() {
     scene(|s| {
         s.away("kay", A, AtLeastOnce);
@@ -114,6 +118,7 @@ fn publishes_for_queues_are_refused_while_a_replicas_disk_is_at_its_reserve() {
 }
 
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn a_disk_near_its_reserve_takes_messages_only_while_their_broker_has_queued_little() {
     scene(|s| {
         s.away("kay", A, AtLeastOnce);
@@ -143,6 +148,7 @@ fn a_disk_near_its_reserve_takes_messages_only_while_their_broker_has_queued_lit
 }
 
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn queues_are_emptied_while_all_disks_are_at_their_reserve() {
     scene(|s| {
         s.away("kay", A, AtLeastOnce);

@@ -73,6 +73,7 @@ fn a_queue_fills_without_subscribers_and_outlives_a_power_failure_of_all_nodes()
 }
 
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn a_worker_that_came_before_its_queue_must_connect_again_and_a_replay_beyond_the_end_begins_there() {
     scene(|s| {
         let (early, publisher) = (s.subscribes(s.kept("kay", A), WORK, AtLeastOnce), s.up("ann", B));
@@ -88,6 +89,7 @@ fn a_worker_that_came_before_its_queue_must_connect_again_and_a_replay_beyond_th
 }
 
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn deleting_a_queue_disconnects_a_worker_and_leaves_its_session() {
     scene(|s| {
         s.create_queue(<_>::default());
@@ -102,6 +104,7 @@ fn deleting_a_queue_disconnects_a_worker_and_leaves_its_session() {
 }
 
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn what_a_worker_has_not_acknowledged_goes_to_another_one() {
     scene(|s| {
         s.create_queue(<_>::default());
@@ -120,6 +123,7 @@ fn what_a_worker_has_not_acknowledged_goes_to_another_one() {
 }
 
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn a_worker_with_a_session_gets_qos_2_once_through_the_death_of_the_leader() {
     scene(|s| {
         s.create_queue(<_>::default());
@@ -135,6 +139,7 @@ fn a_worker_with_a_session_gets_qos_2_once_through_the_death_of_the_leader() {
 }
 
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn a_replay_gets_each_message_once_from_changing_leaders() {
     scene(|s| {
         s.create_queue(CreateQueueRequest { keep_s: 3600, ..<_>::default() });
@@ -152,6 +157,7 @@ fn a_replay_gets_each_message_once_from_changing_leaders() {
 }
 
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn a_log_keeps_messages_for_its_own_time() {
     let limits = &[("queue_age_s", "2")];
     scene::scene_with(
@@ -177,6 +183,7 @@ fn a_log_keeps_messages_for_its_own_time() {
 }
 
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn a_full_queue_refuses_publishes_until_a_worker_has_made_room() {
     let limits = &[("queue_full", "refuse")];
     scene::scene_with(
@@ -200,6 +207,7 @@ fn a_full_queue_refuses_publishes_until_a_worker_has_made_room() {
 }
 
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn shards_follow_the_metadata_if_the_node_that_changed_it_does_not_tell_them() {
     scene(|s| {
         let (broker, name, publisher) = (s.broker(A), Name::parse("jobs").unwrap(), s.up("ann", B));

@@ -64,6 +64,7 @@ fn a_node_that_starts_while_a_shard_has_no_leader_waits_for_it() {
 
 /// What the old leader has sent arrives after the new leader's filters.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn the_filters_of_a_deposed_leader_do_not_replace_newer_ones() {
     scene(|s| {
         s.lead(META, B);
@@ -87,6 +88,7 @@ fn the_filters_of_a_deposed_leader_do_not_replace_newer_ones() {
 }
 
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn a_publisher_that_moves_does_not_overtake_what_its_old_node_still_has() {
     scene_of(
         |shape| shape.shards = 2,
@@ -111,6 +113,7 @@ fn a_publisher_that_moves_does_not_overtake_what_its_old_node_still_has() {
 }
 
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn a_repeated_publish_reaches_only_the_shard_that_lacks_it() {
     scene_of(
         |shape| shape.shards = 2,
@@ -136,6 +139,7 @@ fn a_repeated_publish_reaches_only_the_shard_that_lacks_it() {
 
 /// The publisher will send it anew.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn no_shard_stores_a_message_that_another_one_refuses() {
     scene_with(
         &[("queue_messages", "2"), ("queue_full", "refuse")],
@@ -157,6 +161,7 @@ fn no_shard_stores_a_message_that_another_one_refuses() {
 
 /// Otherwise the client would take a later message with that packet identifier for a repetition.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn a_qos_2_message_that_expires_after_it_was_sent_is_released() {
     scene_with(
         &[("queue_age_s", "2")],
@@ -178,6 +183,7 @@ fn a_qos_2_message_that_expires_after_it_was_sent_is_released() {
 }
 
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn shards_that_commit_nothing_under_a_flood_cost_no_node_its_lease() {
     scene(|s| {
         s.away("kay", A, AtLeastOnce);
@@ -194,6 +200,7 @@ fn shards_that_commit_nothing_under_a_flood_cost_no_node_its_lease() {
 }
 
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn a_retained_message_in_the_queue_does_not_follow_a_newer_one_of_qos_0() {
     scene(|s| {
         let publisher = s.up("ann", B);
@@ -218,6 +225,7 @@ fn a_retained_message_in_the_queue_does_not_follow_a_newer_one_of_qos_0() {
 }
 
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn a_repeated_subscribe_that_fails_leaves_the_earlier_subscription() {
     scene(|s| {
         let kay = s.subscribes(s.kept("kay", A), "t", AtLeastOnce);

@@ -28,6 +28,7 @@ fn what_waits_for_a_group_outlives_a_power_failure_and_goes_to_the_first_member_
 }
 
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn each_message_goes_to_one_member_and_all_members_get_some() {
     scene(|s| {
         let members =
@@ -44,6 +45,7 @@ fn each_message_goes_to_one_member_and_all_members_get_some() {
 }
 
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn what_a_member_of_a_dead_node_has_not_acknowledged_goes_to_another() {
     scene(|s| {
         let mute = s.kept_member("gil", A, AtLeastOnce);
@@ -59,6 +61,7 @@ fn what_a_member_of_a_dead_node_has_not_acknowledged_goes_to_another() {
 
 /// MQTT 5 §4.8.2: a QoS 2 message that was sent to one member goes to no other.
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn a_qos_2_message_stays_with_its_member_through_a_crash() {
     scene(|s| {
         let deaf = s.kept_member("gil", A, ExactlyOnce);
@@ -76,6 +79,7 @@ fn a_qos_2_message_stays_with_its_member_through_a_crash() {
 }
 
 #[test]
+#[ignore = "cluster: a further scenario"]
 fn a_groups_queue_ends_with_its_last_session() {
     scene(|s| {
         s.disconnect(s.kept_member("gil", A, AtLeastOnce));
