@@ -3,6 +3,7 @@
 //! other names that its users could use. From 0.1.0 on, the archive also has a backup with the same content.
 
 mod archive;
+mod migration;
 
 use std::collections::BTreeSet;
 use std::fs;
