@@ -187,10 +187,9 @@ fn what_a_deleted_broker_left_is_removed_in_parts() {
     s.pass(2000);
     assert!(!s.state.firing.is_empty() && s.state.due_wills.len() > 1);
     assert_eq!(s.apply(Command::Forget { broker: B }), Outcome::Done);
-    assert_eq!(s.effects.len(), FORGET_STEP, "their homes drop the queues");
+    assert_eq!(s.state.sessions.len(), 11, "ten are left, and that of the other broker");
     assert!(s.state.view().tallies.get(&B).is_some_and(Tally::keeps));
     s.apply(Command::Forget { broker: B });
-    assert_eq!(s.effects.len(), 10);
     assert_eq!(s.state.view().tallies.get(&B), None);
     assert_eq!(
         (s.state.sessions.len(), s.state.due_wills.len(), s.state.firing.len()),

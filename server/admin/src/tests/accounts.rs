@@ -89,7 +89,7 @@ async fn a_second_account_is_created_used_and_deleted() {
         "test delete account: refused",
         "test delete account: done",
     ];
-    assert_eq!((told, &records[0].created), (expected.map(String::from).to_vec(), &made.id));
+    assert_eq!((told, &records[2].created), (expected.map(String::from).to_vec(), &made.id));
 }
 
 #[tokio::test]

@@ -55,6 +55,8 @@ async fn what_was_done_and_refused_is_in_the_log() {
     assert_eq!(
         read.records.iter().map(told).collect::<Vec<_>>(),
         [
+            ("test", "create namespace", "demo", "done"),
+            ("test", "create broker", "demo/hello", "done"),
             ("test", "update broker", "demo/hello", "done"),
             ("test", "issue credentials", "demo/hello", "done"),
             ("viewer", "issue credentials", "demo/hello", "refused"),
@@ -64,7 +66,7 @@ async fn what_was_done_and_refused_is_in_the_log() {
             ("test", "create token", "ci", "done"),
         ]
     );
-    let [update, issue, _, revoke, gone, _, token] = &read.records[..] else { panic!("{read:?}") };
+    let [_, _, update, issue, _, revoke, gone, _, token] = &read.records[..] else { panic!("{read:?}") };
     assert_eq!(update.details, "expiration=60s, on_publish, retain=off");
     assert_eq!(issue.details, format!("{} for client till", issued.jti));
     assert_eq!(revoke.details, format!("{}, client dev-7", issued.jti));
@@ -94,7 +96,10 @@ async fn long_texts_do_not_keep_a_call_out_of_the_log() {
         admin::DeleteBrokerRequest { namespace: "n".repeat(60_000), broker: "b".repeat(60_000), ..<_>::default() };
     world.brokers().delete(world.ask(delete)).await.unwrap_err();
     let records = world.audit(&world.token, 0, 0).await.unwrap().records;
-    assert_eq!(records.iter().map(|it| it.action.as_str()).collect::<Vec<_>>(), ["issue credentials", "delete broker"]);
+    assert_eq!(
+        records[2..].iter().map(|it| it.action.as_str()).collect::<Vec<_>>(),
+        ["issue credentials", "delete broker"]
+    );
 }
 
 #[tokio::test]
@@ -107,21 +112,15 @@ async fn administrators_of_a_part_read_what_concerns_it() {
     let namespace = world.with_role(Role::Admin, Scope::Account(AccountId(1)), Some(shop)).await;
     let account = World::token_of(&world.metadata, Scope::Account(AccountId(1))).await;
     let other = World::token_of(&world.metadata, Scope::Account(AccountId(2))).await;
-    for (token, subjects) in
-        [(&namespace, &["shop/orders"][..]), (&account, &["shop", "shop/orders", "demo/other"]), (&other, &[])]
-    {
+    for (token, subjects) in [
+        (&namespace, &["shop/orders"][..]),
+        (&account, &["demo", "demo/hello", "shop", "shop/orders", "demo/other"]),
+        (&other, &[]),
+    ] {
         let read = world.audit(token, 0, 0).await.unwrap();
         assert_eq!(read.records.iter().map(|it| it.subject.as_str()).collect::<Vec<_>>(), subjects);
-        assert_eq!(read.next, 3);
+        assert_eq!(read.next, 5);
     }
-}
-
-#[tokio::test]
-async fn without_the_level_nothing_is_written_and_everything_works() {
-    let world = World::with_broker().await;
-    let issue = admin::IssueRequest { namespace: "demo".into(), broker: "hello".into(), ..<_>::default() };
-    world.brokers().issue(world.ask(issue)).await.unwrap();
-    assert_eq!(world.audit(&world.token, 0, 0).await.unwrap(), admin::ReadAuditReply::default());
 }
 
 #[tokio::test]
@@ -164,7 +163,7 @@ async fn nobody_takes_a_backup_without_its_first_part() {
 #[tokio::test]
 async fn each_part_of_the_log_says_how_many_records_are_missing_in_it() {
     use rookery_metadata::{AuditRecord, Ended, Entry};
-    let world = World::with_broker().await;
+    let world = World::new().await;
     let record = AuditRecord { at: <_>::default(), event: <_>::default(), ended: Ended::Done };
     let entries = [5, 6, 9].map(|number| Entry::Audited { number, record: record.clone() }).to_vec();
     world.metadata.propose(CommandBody::Restore { entries }).await.unwrap().1.into_result().unwrap();

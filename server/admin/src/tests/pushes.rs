@@ -86,7 +86,7 @@ async fn from_creation_to_deletion_with_the_audit_log() {
     assert_eq!(world.others.waited.load(Ordering::Relaxed), 6, "every node respects each change (P2)");
     assert_eq!(world.pushes().describe(world.ask(which("orders"))).await.unwrap_err().code(), Code::NotFound);
 
-    let records = world.audit(&world.token, 0, 0).await.unwrap().records;
+    let records = world.audit(&world.token, 2, 0).await.unwrap().records;
     let told: Vec<_> =
         records.iter().map(|it| format!("{} {} {}: {}", it.outcome, it.action, it.subject, it.details)).collect();
     let expected = [

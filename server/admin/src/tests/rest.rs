@@ -274,13 +274,13 @@ async fn api_tokens_with_roles() {
     assert_eq!(world.done(tokens(Method::DELETE, &path, Value::Null)).await, json!({"warning": null}));
     assert_eq!(world.rest(tokens(Method::DELETE, &path, Value::Null)).await.0, 404);
     let audit = |query: &str| Ask { path: format!("/client/v4/audit{query}"), ..get("") };
-    let told = world.done(audit("?after=1&limit=1")).await;
+    let told = world.done(audit("?after=3&limit=1")).await;
     let record = &told["records"][0];
     assert_eq!(
         (&record["who"], &record["door"], &record["outcome"]),
         (&json!("board"), &json!("rest"), &json!("refused"))
     );
-    assert_eq!((&record["address"], &told["next"], &told["dropped"]), (&Value::Null, &json!(2), &json!(0)));
+    assert_eq!((&record["address"], &told["next"], &told["dropped"]), (&Value::Null, &json!(4), &json!(0)));
     assert_eq!(world.rest(audit("?after=-1")).await.0, 400);
 }
 

@@ -7,6 +7,7 @@ use rookery_base::limits::MOST_SHARD_REPLICAS;
 use rookery_metadata::Lease;
 
 use crate::api::health::{Seen, listed, numbered};
+use crate::api::migrate;
 
 impl Seen<'_> {
     /// The further losses after which all brokers without a home are still served, such as `one node; not the region eu`.
@@ -43,7 +44,7 @@ impl Seen<'_> {
                 numbered("group", &even)
             ));
         }
-        let is_unchosen = self.state.replication().replicas.is_none();
+        let is_unchosen = self.state.replication().replicas.is_none() && migrate::is_finished(self.state).is_ok();
         if is_unchosen && self.state.live_set().len() >= MOST_SHARD_REPLICAS {
             warnings.push(
                 "shards have three replicas, so the cluster does not bear two failures: choose with \
