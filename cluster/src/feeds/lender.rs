@@ -8,12 +8,12 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::OptionFuture;
 use rookery_base::ids::{GroupId, WorkerId};
+use rookery_shard::lending::MemberKey;
 use rookery_shard::worker_api::FeedEvent;
 use rookery_shard::{ClaimKey, Command, Settlement};
 use tokio::time::{Sleep, sleep};
 
 use super::FeedsConfig;
-use super::lending::MemberKey;
 use super::replica::Replica;
 
 /// How long finished messages wait to be committed. A new leader lends those of this time again.

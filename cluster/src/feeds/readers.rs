@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, VecDeque};
 
 use imbl::ordmap::DiffItem;
 use rookery_base::ids::{Epoch, Incarnation, QueueId};
+use rookery_shard::lending::{Lendings, LinkId};
 use rookery_shard::worker_api::{Borrower, FeedOrder, Loan, Reader, Stretch};
 use rookery_shard::{FilterChange, QueueSize, QueueUsage, QueuedFilters};
 use rookery_storage::messages::{Amount, Key};
 
 use super::journal::Journal;
-use super::lendings::Lendings;
 use super::pressure::DiskFill;
-use super::wire::{Cursor, LinkId, Reply, Request, frames};
+use super::wire::{Cursor, Reply, Request, frames};
 
 /// Versions of the filters that a node may not have applied. Further changes are collected into one version.
 const VERSIONS_IN_FLIGHT: usize = 4;

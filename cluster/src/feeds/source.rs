@@ -13,6 +13,7 @@ use rookery_base::clock::{Moment, UnixMillis};
 use rookery_base::consensus::{BoxFuture, GroupStatus, SharedConsensus};
 use rookery_base::ids::{BrokerId, GroupId, Incarnation, QueueId};
 use rookery_base::limits::USUAL_PACKET_BYTES;
+use rookery_shard::lending::{Lendings, LinkId, MemberKey};
 use rookery_shard::worker_api::{
     Fate, Loan, QueueReport, QueueReports, Reader, ReportedMessages, Stretch, TRACE_ABANDONED, TRACES_OF_BROKER,
     TraceWanted,
@@ -23,10 +24,8 @@ use tokio::sync::Notify;
 use tokio::time::{Sleep, sleep};
 
 use super::Sources;
-use super::lending::MemberKey;
-use super::lendings::Lendings;
 use super::readers::{NextFilters, Readers, Turn, message_replies};
-use super::wire::{FRAME_BYTES, LinkId, Reply, Request};
+use super::wire::{FRAME_BYTES, Reply, Request};
 
 /// Readers whose messages one call of the blocking threads reads.
 const DISK_TURNS: usize = 16;

@@ -11,9 +11,6 @@ use super::pressure::DiskFill;
 /// A message on a link is closed once it has so many bytes.
 pub(super) const FRAME_BYTES: usize = 256 << 10;
 
-/// Numbers the links of a shard at its leader.
-pub(super) type LinkId = u64;
-
 /// From a node to the leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Request {

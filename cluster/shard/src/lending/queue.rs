@@ -9,11 +9,11 @@ use std::ops::Bound;
 use bytes::Bytes;
 use rookery_base::ids::QueueId;
 use rookery_base::topics::mix;
-use rookery_shard::worker_api::{BorrowTerms, Borrower, Lent, Loan, LoanCredit};
-use rookery_shard::{Assignment, Delivery, Queue, QueuedMessage, Settlement, SharedQueue};
 use rookery_storage::messages::{Amount, Key, Message, Positions};
 
-use super::wire::LinkId;
+use super::LinkId;
+use crate::worker_api::{BorrowTerms, Borrower, Lent, Loan, LoanCredit};
+use crate::{Assignment, Delivery, Queue, QueuedMessage, Settlement, SharedQueue};
 
 /// Most messages and bytes that one turn reads.
 pub(super) const TURN: Amount = Amount { messages: 256, bytes: 64 << 10 };
@@ -21,10 +21,11 @@ pub(super) const TURN: Amount = Amount { messages: 256, bytes: 64 << 10 };
 const URGENT_FROM: usize = 1000;
 const SETTLED_AT_ONCE: usize = 4000;
 
-pub(super) type MemberKey = (LinkId, Borrower);
+/// A borrower, and the link of its node.
+pub type MemberKey = (LinkId, Borrower);
 
 #[derive(Debug, Default)]
-pub(super) struct Lending {
+pub struct Lending {
     /// `None` while the subscription has no queue.
     queue: Option<Committed>,
     members: BTreeMap<MemberKey, Member>,

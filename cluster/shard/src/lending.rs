@@ -1,21 +1,26 @@
-//! PURE. The shared subscriptions of one shard that have borrowers at its leader.
+//! PURE. The shared subscriptions of one shard that have borrowers at its leader. This state is not replicated.
+
+mod queue;
+mod replays;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use rookery_base::ids::QueueId;
-use rookery_shard::worker_api::{BorrowOrder, Loan, LoanCredit};
-use rookery_shard::{ClaimKey, Queue, Settlement, ShardState};
 use rookery_storage::messages::{Amount, Key, Message};
 
-use super::lending::{Lending, MemberKey};
-use super::replays::Replays;
-use super::wire::LinkId;
+pub use self::queue::{Lending, MemberKey};
+pub use self::replays::Replays;
+use crate::worker_api::{BorrowOrder, Loan, LoanCredit};
+use crate::{ClaimKey, Queue, Settlement, ShardState};
+
+/// Numbers the links of a shard at its leader.
+pub type LinkId = u64;
 
 /// A command takes no further settlement once it has so many items.
 const ITEMS: usize = 16_000;
 
 #[derive(Debug, Default)]
-pub(super) struct Lendings {
+pub struct Lendings {
     by_share: BTreeMap<ClaimKey, Lending>,
     by_member: BTreeMap<MemberKey, ClaimKey>,
     by_queue: BTreeMap<QueueId, ClaimKey>,
@@ -26,28 +31,28 @@ pub(super) struct Lendings {
     /// Those with something for the shard, and those whose settlements are in flight.
     unsettled: BTreeSet<ClaimKey>,
     proposed: Vec<(ClaimKey, Settlement)>,
-    pub(super) replays: Replays,
+    pub replays: Replays,
 }
 
 impl Lendings {
-    pub(super) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.by_share.is_empty() && self.replays.is_empty()
     }
 
-    pub(super) fn are_due(&self) -> bool {
+    pub fn are_due(&self) -> bool {
         !self.due.is_empty() || self.replays.are_due()
     }
 
-    pub(super) fn has_members(&self, share: &ClaimKey) -> bool {
+    pub fn has_members(&self, share: &ClaimKey) -> bool {
         self.by_share.get(share).is_some_and(Lending::has_members)
     }
 
-    /// See [`Lending::load`].
-    pub(super) fn load(&self, share: &ClaimKey, queue: &Queue) -> (usize, u64) {
+    /// The number of its members, and of the messages of `queue` that none of them has.
+    pub fn load(&self, share: &ClaimKey, queue: &Queue) -> (usize, u64) {
         self.by_share.get(share).map_or((0, queue.size().messages), |lending| lending.load(queue))
     }
 
-    pub(super) fn on_order(&mut self, member: MemberKey, order: BorrowOrder) {
+    pub fn on_order(&mut self, member: MemberKey, order: BorrowOrder) {
         match order {
             BorrowOrder::Open { terms, credit } => {
                 let share = ClaimKey { broker: terms.broker, client: terms.share.clone() };
@@ -73,7 +78,7 @@ impl Lendings {
         }
     }
 
-    pub(super) fn end_link(&mut self, link: LinkId) {
+    pub fn end_link(&mut self, link: LinkId) {
         for member in
             Vec::from_iter(self.by_member.keys().copied().chain(self.replays.members()).filter(|(of, _)| *of == link))
         {
@@ -82,13 +87,13 @@ impl Lendings {
     }
 
     /// Has a subscription looked at, also if it has no borrowers.
-    pub(super) fn watch(&mut self, share: ClaimKey) -> &mut Lending {
+    pub fn watch(&mut self, share: ClaimKey) -> &mut Lending {
         self.due.insert(share.clone());
         self.by_share.entry(share).or_default()
     }
 
     /// The queue has got messages.
-    pub(super) fn touch(&mut self, queue: QueueId) {
+    pub fn touch(&mut self, queue: QueueId) {
         self.replays.touch(queue);
         if let Some(share) = self.by_queue.get(&queue).filter(|share| !self.due.contains(share)) {
             self.due.insert(share.clone());
@@ -96,17 +101,17 @@ impl Lendings {
     }
 
     /// These shared queues have changed.
-    pub(super) fn changed(&mut self, shares: BTreeSet<ClaimKey>) {
+    pub fn changed(&mut self, shares: BTreeSet<ClaimKey>) {
         shares.iter().for_each(|share| self.replays.changed(share));
         self.due.extend(shares.into_iter().filter(|share| self.by_share.contains_key(share)));
     }
 
-    pub(super) fn take_due(&mut self) -> BTreeSet<ClaimKey> {
+    pub fn take_due(&mut self) -> BTreeSet<ClaimKey> {
         std::mem::take(&mut self.due)
     }
 
     /// Compares a subscription with the shard's state. Returns what to read for [`Lendings::lend`].
-    pub(super) fn look_at(&mut self, share: &ClaimKey, state: &ShardState) -> Option<(Key, Amount)> {
+    pub fn look_at(&mut self, share: &ClaimKey, state: &ShardState) -> Option<(Key, Amount)> {
         let lending = self.by_share.get_mut(share)?;
         lending.queue().iter().for_each(|queue| _ = self.by_queue.remove(queue));
         lending.update(state.shared_queues().get(share).and_then(|shared| Some((shared, state.queue(shared.id)?))));
@@ -120,7 +125,7 @@ impl Lendings {
     }
 
     /// Lends the messages that were read from `from` on.
-    pub(super) fn lend(&mut self, share: ClaimKey, from: Key, messages: Vec<Message>) -> Vec<(MemberKey, Loan)> {
+    pub fn lend(&mut self, share: ClaimKey, from: Key, messages: Vec<Message>) -> Vec<(MemberKey, Loan)> {
         let mut loans = Vec::new();
         if messages.is_empty() {
             self.stalled.insert(share);
@@ -131,17 +136,17 @@ impl Lendings {
     }
 
     /// Tries again to read what could not be read.
-    pub(super) fn retry_stalled(&mut self) {
+    pub fn retry_stalled(&mut self) {
         self.due.append(&mut self.stalled);
         self.replays.retry_stalled();
     }
 
-    pub(super) fn has_unsettled(&self) -> bool {
+    pub fn has_unsettled(&self) -> bool {
         !self.unsettled.is_empty()
     }
 
     /// What to tell the shard now. `timed`: also what could wait. [`Lendings::settled`] must follow, unless it is empty.
-    pub(super) fn take_settlements(&mut self, timed: bool) -> Vec<Settlement> {
+    pub fn take_settlements(&mut self, timed: bool) -> Vec<Settlement> {
         let (mut settlements, mut items) = (Vec::new(), 0);
         if !timed && !self.unsettled.iter().any(|share| self.by_share.get(share).is_some_and(Lending::is_urgent)) {
             return settlements;
@@ -159,14 +164,14 @@ impl Lendings {
     }
 
     /// Called when the lender task starts. Returns the settlements that an aborted task has left in flight.
-    pub(super) fn resume(&mut self) -> Vec<Settlement> {
+    pub fn resume(&mut self) -> Vec<Settlement> {
         self.due.extend(self.by_share.keys().cloned());
         Vec::from_iter(self.replays.members()).into_iter().for_each(|it| self.replays.give(it, LoanCredit::default()));
         self.proposed.iter().map(|(_, settlement)| settlement.clone()).collect()
     }
 
     /// The settlements are committed, or were given up.
-    pub(super) fn settled(&mut self, are_committed: bool) {
+    pub fn settled(&mut self, are_committed: bool) {
         for (share, _) in std::mem::take(&mut self.proposed) {
             let lending = self.watch(share);
             let queue = lending.queue();

@@ -7,11 +7,11 @@ use std::ops::Range;
 use rookery_base::clock::UnixMillis;
 use rookery_base::ids::QueueId;
 use rookery_base::topics::ReplayFrom;
-use rookery_shard::worker_api::{Loan, LoanCredit};
-use rookery_shard::{ClaimKey, QueuedMessage, ShardState};
 use rookery_storage::messages::{Amount, Key, Message, Positions};
 
-use super::lending::{MemberKey, TURN, loan_of};
+use super::queue::{MemberKey, TURN, loan_of};
+use crate::worker_api::{Loan, LoanCredit};
+use crate::{ClaimKey, QueuedMessage, ShardState};
 
 /// The times in a queue come from all nodes, and are only nearly in order. So a search ends this much too early, and the
 /// replay skips what is too old.
@@ -20,7 +20,7 @@ const DISORDER_MILLIS: u64 = 5000;
 const TURNS: usize = 16;
 
 #[derive(Debug, Default)]
-pub(super) struct Replays {
+pub struct Replays {
     all: BTreeMap<MemberKey, Replay>,
     by_partition: BTreeMap<ClaimKey, BTreeSet<MemberKey>>,
     /// Those that wait for a further message of a queue.
@@ -88,25 +88,25 @@ impl Replay {
 }
 
 impl Replays {
-    pub(super) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.all.is_empty()
     }
 
-    pub(super) fn are_due(&self) -> bool {
+    pub fn are_due(&self) -> bool {
         !self.due.is_empty()
     }
 
-    pub(super) fn members(&self) -> impl Iterator<Item = MemberKey> {
+    pub fn members(&self) -> impl Iterator<Item = MemberKey> {
         self.all.keys().copied()
     }
 
     /// The positions at which the replays of a partition go on.
-    pub(super) fn positions(&self, partition: &ClaimKey) -> impl Iterator<Item = u64> {
+    pub fn positions(&self, partition: &ClaimKey) -> impl Iterator<Item = u64> {
         let members = self.by_partition.get(partition).into_iter().flatten();
         members.filter_map(|member| Some(self.all.get(member)?.place.start))
     }
 
-    pub(super) fn open(&mut self, member: MemberKey, partition: ClaimKey, from: ReplayFrom, credit: LoanCredit) {
+    pub fn open(&mut self, member: MemberKey, partition: ClaimKey, from: ReplayFrom, credit: LoanCredit) {
         let (place, since) = match from {
             ReplayFrom::Position(position) => (position..position, UnixMillis(0)),
             ReplayFrom::Time(since) => (0..u64::MAX, since),
@@ -116,12 +116,12 @@ impl Replays {
         self.wake([member]);
     }
 
-    pub(super) fn give(&mut self, member: MemberKey, credit: LoanCredit) {
+    pub fn give(&mut self, member: MemberKey, credit: LoanCredit) {
         self.all.entry(member).and_modify(|replay| replay.credit.give(credit));
         self.wake([member]);
     }
 
-    pub(super) fn close(&mut self, member: MemberKey) {
+    pub fn close(&mut self, member: MemberKey) {
         if let Some(replay) = self.all.remove(&member) {
             remove(&mut self.by_partition, &replay.partition, member);
             replay.queue.iter().for_each(|queue| remove(&mut self.waiting, queue, member));
@@ -139,30 +139,30 @@ impl Replays {
     }
 
     /// The queue has got messages.
-    pub(super) fn touch(&mut self, queue: QueueId) {
+    pub fn touch(&mut self, queue: QueueId) {
         let waiting = self.waiting.remove(&queue);
         self.wake(waiting.into_iter().flatten());
     }
 
     /// The shard may have got this partition.
-    pub(super) fn changed(&mut self, partition: &ClaimKey) {
+    pub fn changed(&mut self, partition: &ClaimKey) {
         let members = self.by_partition.get(partition).into_iter().flatten();
         self.wake(Vec::from_iter(members.copied().filter(|it| self.all.get(it).is_some_and(|it| it.queue.is_none()))));
     }
 
     /// Tries again to read what could not be read.
-    pub(super) fn retry_stalled(&mut self) {
+    pub fn retry_stalled(&mut self) {
         let stalled = std::mem::take(&mut self.stalled);
         self.wake(stalled);
     }
 
     /// Those that have their turn now. Call [`Replays::look_at`] for each.
-    pub(super) fn take_due(&mut self) -> Vec<MemberKey> {
+    pub fn take_due(&mut self) -> Vec<MemberKey> {
         self.due.drain(..self.due.len().min(TURNS)).collect()
     }
 
     /// What to read for [`Replays::lend`].
-    pub(super) fn look_at(&mut self, member: MemberKey, state: &ShardState) -> Option<(Key, Amount)> {
+    pub fn look_at(&mut self, member: MemberKey, state: &ShardState) -> Option<(Key, Amount)> {
         let replay = self.all.get_mut(&member)?;
         replay.is_due = false;
         let (id, queue) = state.replayed(&replay.partition)?;
@@ -173,7 +173,7 @@ impl Replays {
     }
 
     /// Takes the messages that were read from `from` on, and returns those that the member gets.
-    pub(super) fn lend(&mut self, member: MemberKey, from: Key, messages: Vec<Message>) -> Vec<(MemberKey, Loan)> {
+    pub fn lend(&mut self, member: MemberKey, from: Key, messages: Vec<Message>) -> Vec<(MemberKey, Loan)> {
         let Some(replay) = self.all.get_mut(&member) else { return Vec::new() };
         if messages.is_empty() {
             self.stalled.insert(member);
