@@ -118,8 +118,6 @@ pub const CLAIM_RESEND: Duration = Duration::from_millis(250);
 pub const CLAIM_TIMEOUT: Duration = Duration::from_secs(12);
 /// It waits up to this long instead while claims are granted late, as when thousands of clients come at once.
 pub const CLAIM_TIMEOUT_IN_STORM: Duration = Duration::from_secs(60);
-/// How long a node may take to fetch a session's state from its home. The CONNECT waits meanwhile.
-pub const SESSION_FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a SUBACK waits for all live peers to know the filter. Then the filter gets 0x83 (R11).
 pub const SUBACK_BARRIER: Duration = Duration::from_secs(8);
 /// How long a publish may wait until all live peers have accepted it. Then R9 applies.
@@ -152,7 +150,6 @@ const _: () = assert!(ms(LEASE_ANSWER) <= ms(LEASE_RENEW_EVERY) * LEASE_ASKS as 
 // A metadata election takes the old leader's lease and a random timeout. It must fit into a node's lease, or every
 // failover would disconnect all clients.
 const _: () = assert!(2 * ms(META_ELECTION_MAX) + ms(LEASE_RENEW_EVERY) < ms(LEASE));
-const _: () = assert!(ms(SESSION_FETCH_TIMEOUT) < ms(CLAIM_TIMEOUT));
 const _: () = assert!(ms(RELEASE_FLUSH) < ms(CLAIM_RESEND));
 const _: () = assert!(ms(LEASE) + 2 * ms(LEASE_DRIFT_MARGIN) < ms(CLAIM_TIMEOUT));
 /// Longest time that a dead node may remain in the live set. The worst case is that it led the metadata group: the

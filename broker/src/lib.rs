@@ -5,6 +5,7 @@ pub mod budgets;
 pub mod core;
 mod mailbox;
 pub mod measured;
+pub mod migrate;
 pub mod mqtt;
 pub mod pings;
 mod quota;
@@ -13,14 +14,15 @@ mod retained;
 mod seats;
 mod serve;
 mod services;
+#[doc(hidden)]
+pub mod testing;
 pub mod tls;
 pub mod transport;
 pub mod websocket;
 pub mod worker;
 
 pub use accountant::Accountant;
-pub use mailbox::{Answer, ClientsAnswer, CopyAnswer, Drained, LocalBatch, Mail, Mailbox, Published, Save, Stop};
-pub use mqtt::session::import_parts;
+pub use mailbox::{ClientsAnswer, LocalBatch, Mail, Mailbox, Published};
 pub use quota::SharedQuota;
 pub use seats::{Counted, Seat, Seats, Source, Tally};
 pub use services::Services;

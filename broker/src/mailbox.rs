@@ -11,18 +11,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
-use rookery_base::ids::{BrokerId, Epoch, IngestId, WorkerId};
-use rookery_shard::worker_api::{
-    ClientKey, ClientsAsked, ClientsFound, ClusterEvent, Holder, InterestChange, KeptSession, Run, SavedSession,
-    SessionAsked, SessionOffer, Sharding, WorkerPort,
-};
+use rookery_base::ids::{BrokerId, IngestId, WorkerId};
+use rookery_shard::worker_api::{ClientKey, ClientsAsked, ClientsFound, ClusterEvent, InterestChange, Run, WorkerPort};
 use rookery_storage::retained::Page;
 use tokio::io::DuplexStream;
-use tokio::sync::oneshot;
 
-use super::core::{
-    Admitted, ConnKey, CopyCursor, Entrusted, Fetched, Logged, Passed, ProgramPublish, Settings, Transport, Verdict,
-};
+use super::core::{Admitted, ConnKey, Logged, Passed, ProgramPublish, Settings, Transport, Verdict};
 use super::transport::Incoming;
 use super::worker::Turns;
 use crate::core::Addressees;
@@ -39,31 +33,11 @@ pub struct LocalBatch {
     pub runs: Vec<Run>,
 }
 
-/// Called with the answer to a [`SessionAsked`].
-pub type Answer = Box<dyn FnOnce(Fetched) + Send>;
-
-/// Called with `true` when a worker has done what it was asked for, or with `false` if it cannot.
-pub type Drained = Box<dyn FnOnce(bool) + Send>;
-
-/// Called with copies of sessions, and the start of the next part, if there is one.
-pub type CopyAnswer = Box<dyn FnOnce(Vec<SavedSession>, Option<CopyCursor>) + Send>;
-
 /// Called with the reason code for a program's message.
 pub type Published = Box<dyn FnOnce(ReasonCode) + Send>;
 
 /// Called with what a worker knows of the clients that an administrator asked for.
 pub type ClientsAnswer = Box<dyn FnOnce(ClientsFound) + Send>;
-
-/// How a worker ends.
-pub struct Stop {
-    /// The reason code for its clients.
-    pub reason: ReasonCode,
-    /// Called with the sessions that the worker keeps, in parts. Without it, the sessions are lost.
-    pub save: Option<Save>,
-}
-
-/// Takes sessions from workers that stop.
-pub type Save = Arc<dyn Fn(Vec<SavedSession>) + Send + Sync>;
 
 /// One message to a worker.
 #[expect(missing_docs, reason = "each variant's text tells its fields")]
@@ -92,17 +66,6 @@ pub enum Mail {
     Local(LocalBatch),
     /// Another worker of this node accepted this worker's batches up to `through`.
     LocalAccepted { from: WorkerId, through: u64 },
-    /// Another worker continues a session that is kept here: it asks for the session's subscriptions, or for its state.
-    Asked { asked: SessionAsked, answer: Answer },
-    /// Asks the worker to keep a session. Calls back with `true` once all workers and live nodes know the session's
-    /// subscriptions, or with `false` if it cannot.
-    Entrust { entrusted: Box<Entrusted>, answer: Drained },
-    /// Offers the state of a session that the worker keeps without its state. Calls back with whether the worker fetches it.
-    Offered { offer: SessionOffer, answer: Drained },
-    /// Calls back with all sessions that the worker keeps.
-    ListKept(Box<dyn FnOnce(Vec<KeptSession>) + Send>),
-    /// Calls back with copies of some sessions, and the start of the next part. The sessions stay.
-    Copy { from: CopyCursor, answer: CopyAnswer },
     /// Answers an administrator.
     Clients { asked: Arc<ClientsAsked>, answer: ClientsAnswer },
     /// Ends a session that is in its shard, and has no connection.
@@ -112,21 +75,6 @@ pub enum Mail {
         /// Gets the outcome.
         answer: ClientsAnswer,
     },
-    /// The shard has made the worker the home of an entrusted session since `epoch`, or has refused (`None`).
-    Home { session: KeptSession, epoch: Option<Epoch> },
-    /// See [`super::core::Input::AwaitHomes`].
-    AwaitHomes(bool),
-    /// Calls back with `true` once `to` has accepted all earlier publishes of `broker` from this worker, or with
-    /// `false` if too many callers wait.
-    Drain { broker: BrokerId, to: Holder, answer: Drained },
-    /// See [`super::core::Input::Hold`].
-    Hold(Drained),
-    /// Calls back with the next sessions, see [`super::core::Core::export`].
-    Export { after: Option<ClientKey>, answer: Box<dyn FnOnce(Option<Vec<SavedSession>>) + Send> },
-    /// See [`super::core::Input::ShardQueues`].
-    ShardQueues(Box<dyn Sharding + Send>),
-    /// The answer of a session's home.
-    Fetched { conn: ConnKey, reply: Fetched },
     /// The answer to [`super::Services::count_subscribers`].
     Counted { conn: ConnKey, elsewhere: Option<Vec<u32>> },
     /// The store has accepted all batches up to `through`. `batches` of them had to be written to disk first.
@@ -156,8 +104,8 @@ pub enum Mail {
     EndRedirect,
     /// Calls back once all earlier messages are handled.
     Sync(Box<dyn FnOnce() + Send>),
-    /// Ends every connection, hands over the kept sessions, and ends the thread.
-    Stop(Stop),
+    /// Ends every connection with `reason`, and then the thread.
+    Stop { reason: ReasonCode },
 }
 
 /// A worker's mailbox. Posting takes one short lock and never waits. The senders bound its size: publishes need credit,
@@ -185,14 +133,6 @@ impl Queue {
 }
 
 impl Mailbox {
-    /// Posts the message that `mail` makes from a callback. The returned receiver gets the answer.
-    pub fn ask(&self, mail: impl FnOnce(Drained) -> Mail) -> oneshot::Receiver<bool> {
-        let (reply, replied) = oneshot::channel();
-        // The caller may have given up.
-        self.post(mail(Box::new(move |answer| _ = reply.send(answer))));
-        replied
-    }
-
     /// Posts `mail`.
     pub fn post(&self, mail: Mail) {
         if self.post_quietly(mail) {

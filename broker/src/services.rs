@@ -6,15 +6,14 @@ use rookery_base::ids::{BrokerId, ClientId, Epoch, IngestId, NodeId, Nonce, Work
 use rookery_shard::Progress;
 use rookery_shard::worker_api::FeedPort;
 use rookery_shard::worker_api::{
-    ClaimRequest, EventsPublished, Home, KeptSession, Leave, Need, Replicas, Report, Run, SendError, SessionAsked,
-    SubscriptionChanges,
+    ClaimRequest, EventsPublished, Leave, Need, Replicas, Report, Run, SendError, SubscriptionChanges,
 };
 use rookery_storage::retained::Time;
 use rookery_storage::retained::store::Store;
 
 use super::budgets::Budgets;
 use super::core::{Admitted, AuthRequest, Bulletin, ConnKey, HookMessage, IngestBatch, Passed, Quota, Refusal, View};
-use super::mailbox::{Answer, Mailbox};
+use super::mailbox::Mailbox;
 use super::transport::Incoming;
 
 /// What a worker needs from the rest of the node. No call waits; answers come to the worker's mailbox.
@@ -48,19 +47,12 @@ pub trait Services: Send + Sync + 'static {
     fn events_published(&self, answer: EventsPublished);
     /// Stores changes of a session's subscriptions in its shard.
     fn persist(&self, changes: SubscriptionChanges);
-    /// Asks a session's shard for the session's subscriptions, for `worker`. Unless the shard has the queue, the answer
-    /// comes after all messages that were on their way to this worker: the client may have got them from the old home.
-    fn recall(self: Arc<Self>, worker: WorkerId, broker: BrokerId, client: ClientId, nonce: Nonce);
+    /// Asks a session's shard for its subscriptions and the state of its queue.
+    fn recall(&self, broker: BrokerId, client: ClientId, nonce: Nonce);
     /// The way to the queues of sessions, if shards have them.
     fn feeds(&self) -> Option<&dyn FeedPort>;
     /// Tells a session's shard what the connection `nonce` has done with its queue.
     fn progress(&self, nonce: Nonce, epoch: Epoch, progress: Progress);
-    /// Asks the shards which of these sessions, all kept by `worker`, have ended.
-    fn find_ended(&self, worker: WorkerId, kept: Vec<KeptSession>);
-    /// Asks the home of a session for its subscriptions, or for its state, for `worker`; `answer` is called once.
-    /// - The subscriptions arrive after all messages that were on their way to `worker`, as in [`Services::recall`].
-    /// - The state includes all messages from workers that did not know yet of `worker`'s subscriptions (R14).
-    fn fetch(self: Arc<Self>, worker: WorkerId, home: Home, asked: SessionAsked, answer: Answer);
     /// The store of retained messages, if the node has one.
     fn store(&self) -> Option<Store>;
     /// The nodes that must accept a retained message that is published now.

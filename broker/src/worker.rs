@@ -4,7 +4,6 @@
 mod clients;
 mod due;
 mod feeds;
-mod handover;
 mod mail;
 mod programs;
 mod turns;
@@ -21,7 +20,7 @@ use parking_lot::Mutex;
 use rookery_base::blocking::spawn_blocking;
 use rookery_base::clock::{Moment, SharedClock};
 use rookery_base::ids::{Incarnation, NodeId, WorkerId};
-use rookery_shard::worker_api::{Holder, SendError};
+use rookery_shard::worker_api::{Holder, SendError, Sharding};
 use tokio::runtime::LocalOptions;
 use tokio::sync::oneshot;
 
@@ -30,7 +29,7 @@ use self::turns::Ticker;
 pub(crate) use self::turns::Turns;
 use super::budgets::WorkerBudget;
 use super::core::{Batch, ConnKey, Core, Effect, Input, Stats, Usage};
-use super::mailbox::{Answer, ClientsAnswer, Drained, LocalBatch, Mail, Mailbox, Published};
+use super::mailbox::{ClientsAnswer, LocalBatch, Mail, Mailbox, Published};
 use super::retained::Keeper;
 use super::{Accountant, Services};
 
@@ -42,6 +41,8 @@ pub struct WorkerConfig {
     pub incarnation: Incarnation,
     /// The rest of the node.
     pub services: Arc<dyn Services>,
+    /// The shards that have the queues of sessions.
+    pub sharding: Arc<dyn Sharding + Send + Sync>,
     /// The mailboxes of all workers of the node, including this one, by ID.
     pub mailboxes: Vec<Arc<Mailbox>>,
     /// The clock.
@@ -169,11 +170,6 @@ pub(super) struct Shared {
     may_stand_in: Cell<bool>,
     /// The receiver of that batch. This worker must take its turn, or wake it.
     unwoken: Cell<Option<WorkerId>>,
-    /// Callbacks of [`Mail::Asked`], until the core has answered.
-    tickets: RefCell<BTreeMap<u64, Answer>>,
-    /// Callbacks of [`Mail::Drain`], [`Mail::Entrust`] and [`Mail::Offered`]. Further drains are refused once there are
-    /// `MAX_DRAINS`.
-    drains: RefCell<BTreeMap<u64, Drained>>,
     /// Callbacks of [`Mail::Clients`] that wait until a client is disconnected. The core refuses more than it can handle.
     kicks: RefCell<BTreeMap<u64, ClientsAnswer>>,
     /// Callbacks of [`Mail::Publish`]. Their callers bound their number.
@@ -269,16 +265,7 @@ impl Shared {
             }
             Effect::Close { conn } => self.due.borrow_mut().add(conn.index),
             Effect::Persist(changes) => services.persist(changes),
-            Effect::Recall { broker, client, nonce } => services.clone().recall(worker, broker, client, nonce),
-            Effect::FindEnded(kept) => services.find_ended(worker, kept),
-            Effect::Fetch { conn, home, asked } => self.fetch(conn, home, asked),
-            Effect::Answer { ticket, reply } => {
-                if let Some(answer) = self.tickets.borrow_mut().remove(&ticket) {
-                    answer(reply);
-                }
-            }
-            Effect::Drained { ticket } => self.answer(ticket, true),
-            Effect::Entrusted { ticket, kept } => self.answer(ticket, kept),
+            Effect::Recall { broker, client, nonce } => services.recall(broker, client, nonce),
             Effect::Kicked { ticket, kicked } => self.kicked(ticket, kicked),
             Effect::AskHook(messages) => services.clone().ask_hook(self.mailbox(), messages),
             Effect::Ingest { ingest, token, batch } => services.ingest(self.mailbox(), ingest, token, batch),
@@ -348,6 +335,11 @@ impl Shared {
         self.flushed(conn);
     }
 
+    /// A new number that ties a callback to the core's answer.
+    fn ticket(&self) -> u64 {
+        self.next_ticket.replace(self.next_ticket.get() + 1)
+    }
+
     fn wake_dirty(&self) {
         let mut dirty = self.dirty.borrow_mut();
         self.core.borrow_mut().take_dirty(&mut dirty);
@@ -400,7 +392,7 @@ const READ_BYTES: usize = 128 << 10;
 
 /// `made` is when the runtime was made.
 async fn run(config: WorkerConfig, stats: Arc<Mutex<(Stats, usize)>>, made: Moment) {
-    let mut core = Core::new(config.id, config.incarnation, config.seed);
+    let mut core = Core::new(config.id, config.incarnation, config.seed, config.sharding.clone());
     core.share_quota(config.services.quota());
     core.share_budget(Arc::new(WorkerBudget::new(config.services.budgets().clone())));
     if let Some(bulletin) = config.services.bulletin() {
@@ -420,8 +412,6 @@ async fn run(config: WorkerConfig, stats: Arc<Mutex<(Stats, usize)>>, made: Mome
         releases: RefCell::default(),
         may_stand_in: Cell::new(false),
         unwoken: Cell::new(None),
-        tickets: RefCell::default(),
-        drains: RefCell::default(),
         kicks: RefCell::default(),
         programs: RefCell::default(),
         next_ticket: Cell::new(0),

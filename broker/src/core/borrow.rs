@@ -47,7 +47,7 @@ fn orders(nonce: Nonce, all: Vec<LoanOrder>) -> impl Iterator<Item = Effect> {
 impl Core {
     /// The client's subscription to `filter` has begun, changed or ended.
     pub(super) fn borrow_for(&mut self, key: ConnKey, filter: &Arc<str>, out: &mut Vec<Effect>) {
-        let Some(client) = self.clients.active(key).filter(|_| self.feeds.are_on()) else { return };
+        let Some(client) = self.clients.active(key) else { return };
         let (sources, borrows) = (sources(client.settings(), filter), client.session().borrows(filter));
         if sources.is_empty() && borrows.is_none() {
             return;
@@ -60,7 +60,7 @@ impl Core {
         let mut all = client.session_mut().end_borrowing(filter, true);
         let (broker, count, session) = (client.broker(), sources.len(), session.map(|it| (it, client.epoch())));
         for (share, replay) in sources.into_iter().filter(|_| options.is_some()) {
-            let Some(shard) = self.feeds.shard_of(broker, &share) else { continue };
+            let shard = self.feeds.shard_of(broker, &share);
             let (partition, is_replay, takes_assignments) =
                 (Partition::parse(&share), replay.is_some(), session.is_some());
             let lender = Lender { filter: filter.clone(), shard, partition, is_replay, takes_assignments };
@@ -73,7 +73,7 @@ impl Core {
 
     /// A client is served from now on, with the subscriptions of its session.
     pub(super) fn begin_borrowing(&mut self, key: ConnKey, out: &mut Vec<Effect>) {
-        let Some(client) = self.clients.served(key).filter(|_| self.feeds.are_on()) else { return };
+        let Some(client) = self.clients.served(key) else { return };
         let borrows = |filter: &&Arc<str>| is_shared(filter) || client.settings().queue_for(filter).is_some();
         let filters = Vec::from_iter(client.filters().filter(borrows).cloned());
         filters.iter().for_each(|filter| self.borrow_for(key, filter, out));
@@ -81,11 +81,9 @@ impl Core {
 
     /// The client's connection has ended.
     pub(super) fn end_borrowing(&mut self, client: &mut Client, out: &mut Vec<Effect>) {
-        if self.feeds.are_on() {
-            self.count_dropped(client.tenant(), DropReason::ShareUnfinished, client.session().unfinished_loans());
-            for filter in Vec::from_iter(client.session().lenders().map(|lender| lender.filter.clone())) {
-                out.extend(orders(client.nonce(), client.session_mut().end_borrowing(&filter, false)));
-            }
+        self.count_dropped(client.tenant(), DropReason::ShareUnfinished, client.session().unfinished_loans());
+        for filter in Vec::from_iter(client.session().lenders().map(|lender| lender.filter.clone())) {
+            out.extend(orders(client.nonce(), client.session_mut().end_borrowing(&filter, false)));
         }
     }
 

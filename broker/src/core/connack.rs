@@ -46,8 +46,6 @@ impl Core {
         self.stats.clients_admitted += 1;
         if present {
             self.drop_forbidden(key, out);
-        } else {
-            self.forget_earlier(key, out);
         }
         if let Err(ending) = self.clients.send_waiting(now, key) {
             self.note_last_refusal(key, ending);
@@ -58,13 +56,5 @@ impl Core {
         self.drop_unsent(key);
         self.continue_reads(key);
         self.clients.resume(key);
-    }
-
-    /// The client has a new session. If its earlier one was lost, the shard still has the old subscriptions and must
-    /// delete them.
-    fn forget_earlier(&mut self, key: ConnKey, out: &mut Vec<Effect>) {
-        let Some(client) = self.clients.active(key) else { return };
-        let filters = client.take_filters();
-        self.persist_unawaited(key, filters, out);
     }
 }

@@ -1,19 +1,18 @@
-//! From CONNECT to CONNACK: the token is checked, the claim on the client ID is granted, and the session is fetched (see
-//! `moving`). Then the client is served.
+//! From CONNECT to CONNACK: the token is checked, the claim on the client ID is granted, and the session is loaded (see
+//! `resume`). Then the client is served.
 
 use rookery_base::clock::Moment;
 use rookery_base::ids::{Epoch, Nonce};
 use rookery_shard::worker_api::{ClaimEvent, ClaimRefusal, ClaimRequest, ClaimWill, Leave, QueueState, SessionGrant};
 
-use super::clients::{Client, Clients, Credentials, Durable, Importing};
+use super::clients::{Client, Clients, Credentials, Durable};
 use super::home::CUT_OFF;
 use super::read::Fault;
 use super::refusals::OTHER_OWNER;
-use super::switch::SWITCHING;
 use super::tenants::{of_session, of_will};
 use super::view::Principal;
 use super::{Admitted, ConnKey, Core, Effect, View};
-use crate::mqtt::codec::{Connect, Packet, PacketType, ReasonCode, Sender, decode};
+use crate::mqtt::codec::{Packet, PacketType, ReasonCode, Sender, decode};
 use crate::mqtt::session::{Ending, Session, allow, connect};
 
 const NOT_SERVING: Ending =
@@ -128,7 +127,7 @@ impl Core {
             patient: true,
             ownership,
         };
-        out.extend(self.switch.pass(claim).map(Effect::Claim));
+        out.push(Effect::Claim(claim));
     }
 
     pub(super) fn on_claim(&mut self, now: Moment, event: ClaimEvent, view: &dyn View, out: &mut Vec<Effect>) {
@@ -163,7 +162,6 @@ impl Core {
             ClaimEvent::Recalled { nonce, subscriptions } => self.on_recalled(nonce, subscriptions, out),
             ClaimEvent::Resumed { nonce, subscriptions, queue } => self.on_resumed(nonce, &subscriptions, *queue, out),
             ClaimEvent::Progressed { nonce, stored } => self.on_progressed(now, nonce, stored, out),
-            ClaimEvent::Discard { broker, client, session } => self.end_session(broker, &client, Some(session), out),
             ClaimEvent::Refused { nonce, why, .. } => self.claim_refused(nonce, why, out),
         }
     }
@@ -184,10 +182,6 @@ impl Core {
             return client.epoch() == epoch;
         }
         let Some(admitted) = self.clients.claiming(key) else { return false };
-        if self.awaited(admitted.broker, &admitted.client).is_some() {
-            self.claim_refused(nonce, ClaimRefusal::Unavailable, out);
-            return false;
-        }
         // Other clients may have taken the memory since the CONNECT was checked.
         let for_session = if grant.is_some_and(|grant| !grant.present) { of_session(&admitted.client) } else { 0 };
         let will_bytes = self.clients.claimed_will_bytes(key);
@@ -198,8 +192,6 @@ impl Core {
             Some(Ending::with(ReasonCode::NOT_AUTHORIZED, "the token is not valid any more"))
         } else if self.is_cut_off && !view.serves_cut_off(admitted.broker) {
             Some(CUT_OFF)
-        } else if self.switch.is_on() && grant.is_some() {
-            Some(SWITCHING)
         } else if !self.tenants.may_keep(admitted.broker, more) {
             Some(NO_MEMORY)
         } else if !self.tenants.take_connection(admitted.broker, admitted.settings.connections) {
@@ -221,13 +213,16 @@ impl Core {
         let tenant = self.tenants.of(admitted.broker);
         self.tenants[tenant].connection_began();
         admitted.settings = self.tenants[tenant].shared(admitted.settings);
-        let is_delayed = connect.will.as_ref().is_some_and(|will| will.delay.unwrap_or(0) > 0);
         let durable = grant.map(|grant| Durable { id: grant.id, expiry });
         let mut client =
-            Box::new(Client::new(session, admitted, (nonce, epoch), tenant, durable).with_will(will_bytes, is_delayed));
+            Box::new(Client::new(session, admitted, (nonce, epoch), tenant, durable).with_will(will_bytes));
         self.feeds.begin(&mut client, QueueState::default());
         self.tenants.count_session(tenant, client.kept_bytes());
-        self.begin_session(key, connect, client, grant, out);
+        if grant.is_some_and(|grant| grant.present) {
+            self.begin_resume(key, connect, client, out);
+        } else {
+            self.activate(key, &connect, client, false, out);
+        }
         true
     }
 
@@ -262,30 +257,5 @@ impl Core {
         if let Some(version) = self.clients.unclaim(key) {
             self.fault(key, Fault::Refuse(ending, version), out);
         }
-    }
-
-    /// Begins a new session, or resumes the client's session, which may have to be fetched.
-    fn begin_session(
-        &mut self,
-        key: ConnKey,
-        connect: Box<Connect>,
-        client: Box<Client>,
-        grant: Option<SessionGrant>,
-        out: &mut Vec<Effect>,
-    ) {
-        let (broker, id) = (client.broker(), client.id().clone());
-        let Some(SessionGrant { id: session, present: true, home }) = grant else {
-            self.end_session(broker, &id, None, out);
-            return self.activate(key, &connect, client, false, out);
-        };
-        if self.clients.kept(broker, &id, session).is_none() {
-            self.discard(broker, &id, None, out);
-        }
-        // Only the shard knows the session's home. This worker may have a copy of the session, but perhaps an old one,
-        // so it first asks a home elsewhere. If that home has not fetched the session yet, it says so, and the copy
-        // here is used.
-        let home = home.filter(|home| *home != self.here() && !self.feeds.are_on());
-        self.clients.import(key, Importing::new(connect, client, home, self.clock));
-        self.fetch_session(key, out);
     }
 }

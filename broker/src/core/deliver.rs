@@ -120,7 +120,7 @@ impl Core {
     ) -> Result<u16, ReasonCode> {
         let (queued, tenant) = (self.queued_for(broker, to, message.qos)?, self.tenants.of(broker));
         let receivers = to.iter().filter_map(|(id, qos)| {
-            let (conn, qos) = (self.clients.serving_or_parked(&(broker, id.clone()))?, QoS::from_u8(*qos)?);
+            let (conn, qos) = (self.clients.serving(&(broker, id.clone()))?, QoS::from_u8(*qos)?);
             Some(Receiver { conn, qos, no_local: false, retain_as_published: false, ids: Vec::new(), own: None })
         });
         let receivers: Vec<Receiver> = receivers.collect();

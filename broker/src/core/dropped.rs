@@ -140,7 +140,7 @@ impl Core {
 
     /// Counts and reports the messages that the session of `key` has dropped from its queue.
     pub(super) fn drop_unsent(&mut self, key: ConnKey) {
-        let Some(client) = self.clients.publisher(key) else { return };
+        let Some(client) = self.clients.active(key) else { return };
         let unsent = client.session_mut().take_unsent();
         if unsent.is_empty() {
             return;
@@ -151,24 +151,7 @@ impl Core {
         }
     }
 
-    /// Drops expired messages of sessions without a connection, if somebody wants to hear of them. Otherwise they stay
-    /// until their client returns.
-    pub(super) fn drop_expired(&mut self, now: Moment) {
-        if !self.tenants.iter().any(|(_, tenant)| tenant.wants_dropped()) {
-            return;
-        }
-        let is_due =
-            |client: &Client| self.tenants[client.tenant()].wants_dropped() && client.session().has_expired(now);
-        let due = self.clients.kept_after(None).filter(|(_, _, client)| is_due(client));
-        for key in due.map(|(_, key, _)| key).collect::<Vec<_>>() {
-            if let Some(client) = self.clients.publisher(key) {
-                client.session_mut().drop_expired(now);
-            }
-            self.drop_unsent(key);
-        }
-    }
-
-    /// The client's session has ended. Reports the messages that waited in its queue.
+    /// The client's connection has ended. Reports the messages that waited for it in this worker's memory.
     pub(super) fn report_queue(&mut self, client: &mut Client) {
         if !self.tenants[client.tenant()].wants_dropped() {
             return;

@@ -1,4 +1,4 @@
-//! Ends connections: tells the client why, keeps or deletes its session, and releases its claim.
+//! Ends connections: tells the client why, and releases its claim.
 
 mod claims;
 mod kick;
@@ -12,7 +12,7 @@ pub(super) use self::claims::HeldClaims;
 use self::claims::Releasing;
 pub(super) use self::kick::Evictions;
 pub(super) use self::redirect::{DRAINED, Redirection};
-use super::clients::{Client, Importing, Progress, Remains, Stage};
+use super::clients::{Client, Progress, Remains};
 use super::history::{Cause, Past};
 use super::read::Fault;
 use super::{ConnKey, Core, Effect, Transport, View};
@@ -48,6 +48,13 @@ impl Farewell {
             ReasonCode::ADMINISTRATIVE_ACTION => Self::for_good(Cause::Server(ending)),
             _ => Self::lost(Cause::Server(ending)),
         }
+    }
+
+    /// What the shard is told: whether the session is kept, and whether the will is published.
+    fn leave(self, client: &Client) -> Leave {
+        let expiry = client.durable().map_or(0, |durable| self.expiry.unwrap_or(durable.expiry));
+        let keep = (expiry > 0).then_some(Keep { expiry: Some(expiry), home: None });
+        Leave { keep, fire_will: self.fire_will }
     }
 
     /// As requested by the client's DISCONNECT (MQTT 5 §3.14.2).
@@ -97,9 +104,6 @@ impl Core {
     }
 
     fn end_with(&mut self, key: ConnKey, ending: Ending, farewell: Farewell, out: &mut Vec<Effect>) {
-        if self.settle_entrusted(key, false, out) {
-            return;
-        }
         match self.clients.progress(key) {
             None | Some(Progress::Over) => return,
             Some(Progress::Connecting(version)) => return self.refuse(key, for_connack(ending), version, out),
@@ -139,7 +143,7 @@ impl Core {
         self.close(key, Farewell::lost(Cause::Server(ending)), out);
     }
 
-    /// Ends the service of a connection: keeps or deletes the session, and releases the claim. `flush_first`: releases
+    /// Ends the service of a connection, and releases the claim. `flush_first`: releases
     /// it after the output is flushed.
     fn retire(&mut self, key: ConnKey, flush_first: bool, farewell: Farewell, out: &mut Vec<Effect>) {
         let after = flush_first.then_some(key);
@@ -148,7 +152,11 @@ impl Core {
             Remains::Nothing => {}
             Remains::Claim(broker, client, nonce) => out.push(Effect::Abandon { broker, client, nonce }),
             Remains::Client(client, buffered) => self.retire_client(key, client, buffered, after, farewell, out),
-            Remains::Importing(importing, buffered) => self.retire_importing(key, *importing, buffered, after, out),
+            Remains::Resuming(resuming, buffered) => {
+                let (_, client) = resuming.into_parts();
+                out.push(release(&client, Leave::NEVER_SERVED, after));
+                self.forget_client(key, client, buffered, out);
+            }
         }
     }
 
@@ -163,7 +171,7 @@ impl Core {
     ) {
         self.remember(key, &client, farewell.cause);
         self.report_disconnected(key, &client, farewell.cause, out);
-        let leave = self.leave(&client, farewell);
+        let leave = farewell.leave(&client);
         let owner = (client.broker(), client.id().clone());
         if client.session().feed().is_some() {
             // Nobody has these QoS 2 publishes, and the client repeats them.
@@ -178,20 +186,22 @@ impl Core {
         let (nonce, release) = (client.nonce(), release(&client, leave, after));
         let routes = client.unawaited_routes();
         self.release_when_accepted(Releasing { owner, nonce, release, report, awaits_all, routes, shards }, out);
+        self.report_queue(&mut client);
+        let first = out.len();
+        self.forget_client(key, client, buffered, out);
+        if leave.keep.is_some() {
+            out[first..].iter_mut().for_each(delay_unsubscribe);
+        }
+    }
+
+    /// Frees all that this worker has for a client whose connection has ended.
+    fn forget_client(&mut self, key: ConnKey, client: Box<Client>, buffered: usize, out: &mut Vec<Effect>) {
         let tenant = client.tenant();
         self.tenants[tenant].connection_ended(buffered);
         self.tenants.give_connection(client.broker());
-        match leave.keep.filter(|keep| keep.home.is_some()) {
-            Some(keep) => _ = self.park(key, client, keep.expiry, out),
-            None => {
-                self.report_queue(&mut client);
-                let first = out.len();
-                self.delete_session(key, client, out);
-                if leave.keep.is_some() {
-                    out[first..].iter_mut().for_each(delay_unsubscribe);
-                }
-            }
-        }
+        self.forget_subscriptions(key, &client, out);
+        self.redeliver_all(client);
+        self.tenants.drop_idle(tenant);
     }
 
     /// Remembers for administrators how the connection ended.
@@ -202,55 +212,13 @@ impl Core {
         self.history.add(&(client.broker(), client.id().clone()), past);
     }
 
-    /// What the shard is told when a client's connection ends: whether the session is kept and where, and whether the
-    /// will is published.
-    fn leave(&self, client: &Client, farewell: Farewell) -> Leave {
-        let keep = client.durable().and_then(|durable| {
-            let expiry = farewell.expiry.unwrap_or(durable.expiry);
-            let home = client.session().feed().is_none().then(|| self.here());
-            (expiry > 0).then_some(Keep { expiry: Some(expiry), home })
-        });
-        Leave { keep, fire_will: farewell.fire_will }
-    }
-
-    /// A connection ends while its client's session is being fetched.
-    fn retire_importing(
-        &mut self,
-        key: ConnKey,
-        importing: Importing,
-        buffered: usize,
-        after: Option<ConnKey>,
-        out: &mut Vec<Effect>,
-    ) {
-        // The old home deletes the state when it sends it. So from `Stage::Taking` on, this worker must become the
-        // home.
-        let arrives = importing.home().filter(|_| importing.stage() == Stage::Taking);
-        let home = if arrives.is_some() { Some(self.here()) } else { importing.home() };
-        let (_, client) = importing.into_parts();
-        let leave = Leave { keep: Some(Keep { expiry: None, home }), fire_will: false };
-        out.push(release(&client, leave, after));
-        let tenant = client.tenant();
-        self.tenants[tenant].connection_ended(buffered);
-        self.tenants.give_connection(client.broker());
-        if let Some(home) = arrives {
-            // The session is kept here, and waits for its state.
-            self.moves.await_state(key, &client, home, self.incarnation);
-            self.park(key, client, None, out);
-        } else {
-            self.forget_subscriptions(key, &client, out);
-            self.redeliver_all(client);
-        }
-        self.tenants.drop_idle(tenant);
-    }
-
     /// The socket is gone.
     pub(super) fn on_closed(&mut self, key: ConnKey, out: &mut Vec<Effect>) {
         self.retire(key, false, Farewell::lost(Cause::Lost), out);
         self.clients.remove(key);
     }
 
-    /// Ends several connections. Their unacknowledged shared messages are not given to each other, except to sessions
-    /// that remain.
+    /// Ends several connections. Their unacknowledged shared messages are not given to each other.
     pub(super) fn end_all(&mut self, all: Vec<(ConnKey, Ending)>, out: &mut Vec<Effect>) {
         self.end_all_with(all, Farewell::after, out);
     }

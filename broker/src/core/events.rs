@@ -4,7 +4,6 @@
 mod message;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use rookery_base::clock::Moment;
 use rookery_base::ids::{BrokerId, GroupId, WillName};
@@ -15,10 +14,6 @@ use super::{Core, Effect, View};
 use crate::mqtt::codec::{Forwardable, QoS};
 use crate::mqtt::session::{Message, WillKey};
 
-/// How long a broker's events wait after a node with subscribers to them has ended. Their sessions get another home
-/// meanwhile, and would otherwise miss the events about that node's clients.
-const SUBSCRIBERS_RETURN: Duration = Duration::from_secs(5);
-
 /// The batches that this worker is publishing.
 #[derive(Debug, Default)]
 pub(super) struct Events {
@@ -27,8 +22,6 @@ pub(super) struct Events {
     last: u32,
     /// Answers to the shards' driver, to be sent with the current step.
     settled: Vec<Effect>,
-    /// Brokers whose events wait, and until when.
-    paused: BTreeMap<BrokerId, Moment>,
 }
 
 impl Events {
@@ -47,23 +40,16 @@ impl Events {
         }
     }
 
-    /// A node has ended before it accepted the batch. Its sessions get the batch at their next homes.
+    /// A node has ended before it accepted the batch. The batch is published again.
     pub fn missed(&mut self, number: u32) {
         if let Some((answer, _)) = self.pending.get_mut(&number) {
             answer.through = None;
         }
     }
 
-    /// These brokers have lost a node with subscribers to their events.
-    pub fn pause(&mut self, now: Moment, brokers: Vec<BrokerId>) {
-        self.paused.retain(|_, until| now < *until);
-        self.paused.extend(brokers.into_iter().map(|broker| (broker, now + SUBSCRIBERS_RETURN)));
-    }
-
     /// Whether the events of a batch have to wait. An earlier try that is still under way makes a repetition useless.
-    fn must_wait(&self, now: Moment, shard: GroupId, broker: BrokerId) -> bool {
-        self.paused.get(&broker).is_some_and(|until| now < *until)
-            || self.pending.values().any(|(earlier, _)| (earlier.shard, earlier.broker) == (shard, broker))
+    fn must_wait(&self, shard: GroupId, broker: BrokerId) -> bool {
+        self.pending.values().any(|(earlier, _)| (earlier.shard, earlier.broker) == (shard, broker))
     }
 }
 
@@ -73,7 +59,7 @@ impl Core {
         let mut answer = EventsPublished { shard, broker, through: None };
         // Without a lease, another node will lead the shard (R1). Before this node knows all subscriptions, some
         // subscribers would miss the events (R11).
-        if self.lapsed || !self.interest_complete || self.events.must_wait(now, shard, broker) {
+        if self.lapsed || !self.interest_complete || self.events.must_wait(shard, broker) {
             return out.push(Effect::EventsPublished(answer));
         }
         let (tenant, properties) = (self.tenants.of(broker), message::properties());

@@ -13,7 +13,7 @@ use rookery_shard::{Addressed, Progress, Receivers};
 
 use super::clients::Client;
 use super::keys::RouteIndex;
-use super::routes::Waiter;
+use super::routes::{Routes, Waiter};
 use super::{ConnKey, Core, Effect};
 use crate::mqtt::codec::{QoS, ReasonCode};
 use crate::mqtt::session::{Marks, Message};
@@ -28,10 +28,9 @@ const SESSIONS_PER_ITEM: usize = 8192;
 type Addressee<'a> = (RouteIndex, &'a (ClientId, u8));
 
 /// The feeds of a worker's connections.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Feeds {
-    /// Set if shards have the queues.
-    sharding: Option<Box<dyn Sharding + Send>>,
+    sharding: Arc<dyn Sharding + Send + Sync>,
     /// The routes to the shards whose filters have not come yet. They get every message of QoS 1 and 2.
     unknown: Vec<RouteIndex>,
     /// The connections that the next flush must look at, and those that have something for the next timed report.
@@ -44,8 +43,18 @@ pub(super) struct Feeds {
 }
 
 impl Feeds {
-    pub fn are_on(&self) -> bool {
-        self.sharding.is_some()
+    /// Adds a route to each shard.
+    pub fn new(sharding: Arc<dyn Sharding + Send + Sync>, routes: &mut Routes) -> Self {
+        let unknown = sharding.shards().into_iter().map(|shard| routes.to(Holder::Shard(shard))).collect();
+        Self {
+            sharding,
+            unknown,
+            due: BTreeSet::new(),
+            unreported: BTreeSet::new(),
+            next_report: Moment::default(),
+            began: None,
+            refusals: Arc::default(),
+        }
     }
 
     pub fn are_due(&self) -> bool {
@@ -62,16 +71,16 @@ impl Feeds {
     }
 
     pub fn shards(&self) -> Vec<GroupId> {
-        self.sharding.as_ref().map(|sharding| sharding.shards()).unwrap_or_default()
+        self.sharding.shards()
     }
 
-    /// The shard of a client or of a shared subscription. `None` unless shards have the queues.
-    pub fn shard_of(&self, broker: BrokerId, name: &str) -> Option<GroupId> {
-        self.sharding.as_ref().map(|sharding| sharding.shard_of(broker, name))
+    /// The shard of a client or of a shared subscription.
+    pub fn shard_of(&self, broker: BrokerId, name: &str) -> GroupId {
+        self.sharding.shard_of(broker, name)
     }
 
     pub fn time(&self) -> Option<UnixMillis> {
-        self.sharding.as_ref()?.time()
+        self.sharding.time()
     }
 
     pub fn refusals(&self) -> &Refusals {
@@ -87,10 +96,10 @@ impl Feeds {
         self.unknown.retain(|unknown| *unknown != route);
     }
 
-    /// Gives a client with a session the feed of `queue`, if shards have the queues.
+    /// Gives a client with a session the feed of `queue`.
     pub fn begin(&self, client: &mut Client, queue: QueueState) {
-        if let Some(sharding) = self.sharding.as_ref().filter(|_| client.durable().is_some()) {
-            let shard = sharding.shard_of(client.broker(), client.id());
+        if client.durable().is_some() {
+            let shard = self.shard_of(client.broker(), client.id());
             client.session_mut().begin_feed(shard, queue);
         }
     }
@@ -103,12 +112,6 @@ fn order(client: &Client, order: FeedOrder) -> Option<Effect> {
 }
 
 impl Core {
-    /// Leaves the queues of sessions to their shards. No client with a session may be connected.
-    pub(super) fn use_shard_queues(&mut self, sharding: Box<dyn Sharding + Send>) {
-        self.feeds.unknown = sharding.shards().into_iter().map(|shard| self.routes.to(Holder::Shard(shard))).collect();
-        (self.feeds.sharding, self.feeds.began) = (Some(sharding), None);
-    }
-
     /// Asks for the messages of a client that is served from now on.
     pub(super) fn open_feed(&mut self, key: ConnKey, out: &mut Vec<Effect>) {
         if let Some(client) = self.clients.active(key)
@@ -150,10 +153,7 @@ impl Core {
             if served.is_some_and(|served| served.session().feed().is_none()) {
                 continue;
             }
-            if self.switch.is_on() {
-                return Err(ReasonCode::SERVER_BUSY);
-            }
-            let Some(shard) = self.feeds.shard_of(broker, client) else { continue };
+            let shard = self.feeds.shard_of(broker, client);
             queued.push((self.route_with_room(broker, shard)?, receiver));
         }
         Ok(queued)
@@ -184,9 +184,6 @@ impl Core {
         message: &Message<'_>,
         waiter: Waiter,
     ) -> Result<u16, ReasonCode> {
-        if !self.feeds.are_on() {
-            return Err(ReasonCode::SERVER_BUSY);
-        }
         let by_shard = to.chunk_by(|one, next| one.shard == next.shard);
         let routes: Vec<_> =
             by_shard.clone().map(|same| self.route_with_room(broker, same[0].shard)).collect::<Result<_, _>>()?;
@@ -220,9 +217,7 @@ impl Core {
 
     /// The connection may have something for a shard.
     pub(super) fn note_feed(&mut self, key: ConnKey) {
-        if self.feeds.are_on()
-            && let Some(session) = self.clients.served(key).map(Client::session)
-        {
+        if let Some(session) = self.clients.served(key).map(Client::session) {
             if session.are_loans_due() || session.feed().is_some_and(|feed| feed.is_due()) {
                 self.feeds.due.insert(key);
             }

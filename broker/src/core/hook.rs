@@ -153,17 +153,16 @@ impl Core {
         match author {
             Author::Client { ack: None, .. } => {}
             Author::Client { conn, ack: Some(ack) } => {
-                let key = self.clients.successor(conn);
-                let Some(client) = self.clients.publisher(key) else { return };
+                let Some(client) = self.clients.active(conn) else { return };
                 // After an acknowledgement without the reason, the client would not repeat the message.
                 if !can_refuse(client, why) && why != DROPPED {
                     client.session_mut().abandon(ack);
-                    self.end(key, why, out);
+                    self.end(conn, why, out);
                 } else {
                     client.session_mut().settle(ack, why.reason, 0, now);
-                    self.release_if_refused(key, ack);
+                    self.release_if_refused(conn, ack);
                 }
-                self.clients.send_due_acks(key);
+                self.clients.send_due_acks(conn);
             }
             Author::Program { ticket } => out.push(Effect::Published { ticket, reason: why.reason }),
         }

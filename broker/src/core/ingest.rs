@@ -140,15 +140,14 @@ impl Core {
                 self.note_last_refusal(conn, CLOSED);
                 self.end(conn, CLOSED, out);
             }
-            let key = self.clients.successor(conn);
-            let Some(client) = self.clients.publisher(key) else { continue };
+            let Some(client) = self.clients.active(conn) else { continue };
             for &(_, ack) in same {
                 if logged == Logged::Closed {
                     client.session_mut().doubt(ack);
                 }
                 client.session_mut().acks.accepted(ack, false);
             }
-            self.clients.send_due_acks(key);
+            self.clients.send_due_acks(conn);
         }
         if let Some(queue) = self.ingests.queues.get_mut(&ingest) {
             queue.bytes -= bytes;

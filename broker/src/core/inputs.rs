@@ -6,14 +6,13 @@ use rookery_base::ids::{BrokerId, ClientId, Epoch, GroupId, IngestId, Nonce, Wor
 use rookery_shard::Progress;
 use rookery_shard::worker_api::{
     BorrowOrder, Borrower, ClaimEvent, ClaimRequest, ClientKey, EventBatch, EventsPublished, FeedEvent, FeedOrder,
-    FiringWill, Holder, Home, InterestChange, KeptSession, Kicked, Leave, Need, QueueReport, Reader, Report, Run,
-    SessionAsked, SessionOffer, Sharding, SubscriptionChanges,
+    FiringWill, Holder, InterestChange, Kicked, Leave, Need, QueueReport, Reader, Report, Run, SubscriptionChanges,
 };
 use rookery_storage::retained::{Cursor, Page, Pages, Time};
 
 use super::{
-    Addressees, Admitted, AuthRequest, Batch, ConnKey, Entrusted, Fetched, HookMessage, IngestBatch, Logged,
-    ProgramPublish, Settings, Verdict,
+    Addressees, Admitted, AuthRequest, Batch, ConnKey, HookMessage, IngestBatch, Logged, ProgramPublish, Settings,
+    Verdict,
 };
 use crate::mqtt::codec::ReasonCode;
 
@@ -61,23 +60,6 @@ pub enum Input<'a> {
     /// The answer to [`Effect::CountSubscribers`]: the number of subscribers of each filter, in the same order; `None`
     /// if a live node did not answer.
     Counted { conn: ConnKey, elsewhere: Option<Vec<u32>> },
-    /// Another worker continues a session that is kept here: it asks for the session's subscriptions, or for its state.
-    Asked { ticket: u64, asked: &'a SessionAsked },
-    /// The answer to [`Effect::Fetch`].
-    Fetched { conn: ConnKey, reply: Fetched },
-    /// Asks this worker to keep a session that it never served; answered by [`Effect::Entrusted`].
-    Entrust { ticket: u64, entrusted: Entrusted },
-    /// Offers the state of a session that this worker keeps without its state; answered by [`Effect::Entrusted`].
-    Offered { ticket: u64, offer: &'a SessionOffer },
-    /// The shard has made this worker the home of an entrusted session since `epoch`, or has refused (`None`).
-    Home { session: &'a KeptSession, epoch: Option<Epoch> },
-    /// Asks to be told when `to` has accepted all earlier publishes of `broker`; answered by [`Effect::Drained`].
-    Drain { ticket: u64, broker: BrokerId, to: Holder },
-    /// The switch to queues in shards begins. Clients with sessions are disconnected, and publishes of QoS 1 and 2 wait.
-    /// Answered by [`Effect::Drained`] once all earlier publishes are accepted.
-    Hold { ticket: u64 },
-    /// From now on, shards have the queues of all sessions.
-    ShardQueues(Box<dyn Sharding + Send>),
     /// A will is to be published.
     Will { token: u64, broker: BrokerId, will: &'a FiringWill },
     /// Client events are to be published; answered by [`Effect::EventsPublished`].
@@ -90,18 +72,14 @@ pub enum Input<'a> {
     Retained { conn: ConnKey, filter: &'a str, page: Page },
     /// Every live peer's interest is known (R11): connections may publish.
     InterestComplete,
-    /// Whether this node has yet to become the home of some sessions. Until it has, clients may not publish, because
-    /// these sessions would miss the messages.
-    AwaitHomes(bool),
     /// Revocations, keys or settings of `broker` (`None`: of any broker) may have changed: checks the connections
     /// again.
     Recheck { broker: Option<BrokerId> },
     /// The broker's limits changed.
     Reconfigured { broker: BrokerId, settings: Arc<Settings> },
-    /// An administrator disconnects a client. With `session`, its session ends too, whether it is connected or not.
-    /// Answered by [`Effect::Kicked`].
+    /// An administrator disconnects a client. With `session`, its session ends too. Answered by [`Effect::Kicked`].
     Kick { ticket: u64, client: &'a ClientKey, session: bool },
-    /// The same with `session`, for a client that is away and whose session is in its shard.
+    /// An administrator ends a session, whether its client is connected or not. Answered by [`Effect::Kicked`].
     Evict { ticket: u64, client: &'a ClientKey },
     /// The on-publish hook's answers to [`Effect::AskHook`], by token.
     Hooked(Vec<(u64, Verdict)>),
@@ -152,7 +130,7 @@ pub enum Effect {
     Report { nonce: Nonce, report: Report },
     /// Store changes of a session's subscriptions; answered by [`ClaimEvent::Persisted`].
     Persist(SubscriptionChanges),
-    /// Ask the shard for a session's subscriptions; answered by [`ClaimEvent::Recalled`].
+    /// Ask the shard for a session; answered by [`ClaimEvent::Resumed`] or [`ClaimEvent::Recalled`].
     Recall { broker: BrokerId, client: ClientId, nonce: Nonce },
     /// Pass on an order of the connection `nonce`, which reads its session's queue; answered by [`Input::Feed`].
     Feed { shard: GroupId, nonce: Nonce, reader: Reader, order: FeedOrder },
@@ -162,19 +140,8 @@ pub enum Effect {
     ReadDropped { shard: GroupId, broker: BrokerId, reports: Vec<QueueReport> },
     /// Tell the shard what a connection has done; answered by [`ClaimEvent::Progressed`].
     Progress { nonce: Nonce, epoch: Epoch, progress: Box<Progress> },
-    /// Ask the shards which of these sessions, all kept here, have ended; answered by [`ClaimEvent::Discard`] for each.
-    FindEnded(Vec<KeptSession>),
-    /// Ask the worker that keeps a session for its subscriptions, or for its state; answered by [`Input::Fetched`].
-    Fetch { conn: ConnKey, home: Home, asked: SessionAsked },
-    /// The answer to [`Input::Asked`].
-    Answer { ticket: u64, reply: Fetched },
-    /// The answer to [`Input::Entrust`] and [`Input::Offered`]: whether the worker keeps the session, or fetches the
-    /// state. If a session is kept, all workers and live nodes know its subscriptions.
-    Entrusted { ticket: u64, kept: bool },
     /// The answer to [`Input::Kick`].
     Kicked { ticket: u64, kicked: Kicked },
-    /// The answer to [`Input::Drain`] and [`Input::Hold`].
-    Drained { ticket: u64 },
     /// All workers and nodes that must accept a will have accepted it.
     WillPublished { token: u64 },
     /// A will is to be retained. Have its shard fix `time` as the time of the message, then post the will again.

@@ -1,6 +1,6 @@
 //! Keys by which the parts of a worker refer to connections, routes and tenants.
 
-/// A connection of this worker, or a session without one. An old key matches nothing, even if its slot is used again.
+/// A connection of this worker. An old key matches nothing, even if its slot is used again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnKey {
     /// Slot in the worker's table.

@@ -15,7 +15,6 @@
 //! Three modules own the state: [`clients`], [`tenants`] and [`routes`]. The other modules handle events, such as
 //! [`connect`] and [`publish`], and change the state through the owners' methods.
 
-mod backup;
 mod borrow;
 mod buffers;
 mod clients;
@@ -35,7 +34,6 @@ mod hook;
 mod ingest;
 mod inputs;
 mod keys;
-mod park;
 mod publish;
 mod read;
 mod refusals;
@@ -47,7 +45,6 @@ mod sample;
 mod share;
 mod stats;
 mod subscribe;
-mod switch;
 mod sys_topics;
 mod tenants;
 #[cfg(test)]
@@ -66,9 +63,8 @@ use bytes::Bytes;
 use rookery_base::clock::Moment;
 use rookery_base::ids::{Incarnation, WorkerId};
 use rookery_base::mutants::Mutant;
-use rookery_shard::worker_api::{FeedEvent, Holder};
+use rookery_shard::worker_api::{FeedEvent, Holder, Sharding};
 
-pub use self::backup::CopyCursor;
 use self::clients::Clients;
 pub use self::clients::{Holding, Watch};
 pub use self::deliver::{Addressees, origin};
@@ -84,8 +80,6 @@ pub use self::ingest::{IngestBatch, Logged};
 pub use self::inputs::{Effect, Input, Via};
 pub use self::keys::ConnKey;
 pub use self::refusals::{Attempt, Refusal};
-use self::resume::handover::Moves;
-pub use self::resume::handover::{Entrusted, Fetched, Whereabouts};
 pub use self::retain::Retaining;
 use self::retain::Retention;
 pub use self::roster::PAST_CONNECTIONS;
@@ -94,7 +88,6 @@ use self::routes::Routes;
 use self::sample::Samplers;
 pub use self::stats::{DropReason, Dropped, Stats};
 use self::subscribe::Barriers;
-use self::switch::Switch;
 use self::sys_topics::System;
 pub use self::sys_topics::{Bulletin, Facts, Watched};
 use self::tenants::Tenants;
@@ -117,8 +110,6 @@ pub struct Core {
     routes: Routes,
     // State that only one of the other modules uses.
     feeds: Feeds,
-    moves: Moves,
-    switch: Switch,
     wills: Wills,
     events: Events,
     notices: Notices,
@@ -134,8 +125,6 @@ pub struct Core {
     traces: Traces,
     samplers: Samplers,
     system: System,
-    /// Tickets of [`Input::Drain`] to be answered with the current step.
-    drained: Vec<u64>,
     /// Addresses of other nodes, while clients are told to use another server.
     elsewhere: BTreeMap<Transport, String>,
     /// Set while the node is drained.
@@ -144,12 +133,8 @@ pub struct Core {
     passed: BTreeMap<ConnKey, Box<Passed>>,
     /// The last number in a deduplication key, see `mqtt::session::DedupKey`.
     last_dedup_number: u16,
-    /// Whether clients may publish. Requires `interest_known`, and that `awaits_homes` is false.
+    /// Whether the interest of all live nodes is known (R11). Only then may clients publish.
     interest_complete: bool,
-    /// Whether the interest of all live nodes is known (R11).
-    interest_known: bool,
-    /// Whether this node has yet to become the home of some sessions.
-    awaits_homes: bool,
     /// Whether this node's lease is over (R1), as of this step.
     lapsed: bool,
     /// See [`View::is_cut_off`].
@@ -164,16 +149,21 @@ pub struct Core {
 
 impl Core {
     /// A worker without connections. `seed` makes topic hashing unpredictable for clients.
-    pub fn new(worker: WorkerId, incarnation: Incarnation, seed: u64) -> Self {
+    pub fn new(
+        worker: WorkerId,
+        incarnation: Incarnation,
+        seed: u64,
+        sharding: Arc<dyn Sharding + Send + Sync>,
+    ) -> Self {
+        let mut routes = Routes::default();
+        let feeds = Feeds::new(sharding, &mut routes);
         Self {
             worker,
             incarnation,
             clients: Clients::default(),
             tenants: Tenants::new(seed),
-            routes: Routes::default(),
-            feeds: Feeds::default(),
-            moves: Moves::default(),
-            switch: Switch::default(),
+            routes,
+            feeds,
             wills: Wills::default(),
             events: Events::default(),
             notices: Notices::default(),
@@ -188,13 +178,10 @@ impl Core {
             traces: Traces::default(),
             samplers: Samplers::default(),
             system: System::default(),
-            drained: Vec::new(),
             elsewhere: BTreeMap::new(),
             redirection: None,
             last_dedup_number: 0,
             interest_complete: false,
-            interest_known: false,
-            awaits_homes: false,
             lapsed: false,
             is_cut_off: false,
             passed: BTreeMap::new(),
@@ -293,26 +280,15 @@ impl Core {
             Input::Credit { to } => self.on_credit(now, to, out),
             Input::NoCredit { to, batch } => self.on_no_credit(now, to, batch),
             Input::Sent { to, through } => self.routes.only_sent(to, through),
-            Input::Expired { holder } => {
-                self.drop_requests(holder, out);
-                self.on_expired(holder);
-            }
+            Input::Expired { holder } => self.on_expired(holder),
             Input::Left { holder } => self.clear_interest(holder),
             Input::Interest { token, changes } => self.on_interest(token, changes, view, out),
             Input::Barrier { token, seen } => {
                 for conn in self.on_barrier(token, seen, out) {
-                    self.import_barrier(conn, seen, out);
+                    self.on_resume_barrier(conn, seen, out);
                 }
             }
             Input::Counted { conn, elsewhere } => self.on_counted(conn, elsewhere.as_deref(), out),
-            Input::Asked { ticket, asked } => self.on_asked(ticket, asked, out),
-            Input::Fetched { conn, reply } => self.on_fetched(conn, reply, out),
-            Input::Entrust { ticket, entrusted } => self.on_entrust(ticket, entrusted, out),
-            Input::Offered { ticket, offer } => self.on_offered(ticket, offer, out),
-            Input::Home { session, epoch } => self.on_home(session, epoch, out),
-            Input::Drain { ticket, broker, to } => self.on_drain(ticket, broker, to),
-            Input::Hold { ticket } => self.on_hold(ticket, out),
-            Input::ShardQueues(sharding) => self.on_shard_queues(sharding, out),
             Input::Will { token, broker, will } => self.on_due_will(now, token, broker, will, view, out),
             Input::Events(batch) => self.on_events(now, batch, view, out),
             Input::Hooked(verdicts) => self.on_hooked(now, verdicts, out),
@@ -323,10 +299,9 @@ impl Core {
             Input::RetainedInStep => self.on_retained_in_step(),
             Input::RetainedComplete => self.on_retained_complete(),
             Input::Retained { conn, filter, page } => self.on_retained(now, conn, filter, page, out),
-            Input::InterestComplete => self.on_interest_complete(true, self.awaits_homes),
-            Input::AwaitHomes(awaits) => self.on_interest_complete(false, awaits),
-            Input::Kick { ticket, client, session } => self.on_kick(ticket, client, (session, false), out),
-            Input::Evict { ticket, client } => self.on_kick(ticket, client, (true, self.feeds.are_on()), out),
+            Input::InterestComplete => self.on_interest_complete(),
+            Input::Kick { ticket, client, session } => self.on_kick(ticket, client, session, out),
+            Input::Evict { ticket, client } => self.on_evict(ticket, client, out),
             Input::Recheck { broker } => self.on_recheck(broker, view, out),
             Input::Reconfigured { broker, settings } => self.on_reconfigured(broker, &settings, out),
             Input::CloseAll { reason } => self.stop_serving(true, reason, view, out),
@@ -340,9 +315,7 @@ impl Core {
         out.extend(self.wills.take_settled());
         out.extend(self.events.take_settled());
         out.extend(self.held.take_settled());
-        out.extend(self.drained.drain(..).map(|ticket| Effect::Drained { ticket }));
         self.release_ready_claims(out);
-        self.answer_requests(out);
         self.resume_all(now, out);
     }
 
@@ -374,12 +347,7 @@ impl Core {
 
     /// How many connections there are.
     pub fn connections(&self) -> usize {
-        self.clients.len() - self.clients.parked()
-    }
-
-    /// How many sessions are kept without a connection.
-    pub fn parked(&self) -> usize {
-        self.clients.parked()
+        self.clients.len()
     }
 
     /// The output that waits for a connection's socket; `None` if the connection is gone.

@@ -1,28 +1,27 @@
 //! Lists and describes this worker's clients for administrators.
 
 use rookery_shard::worker_api::{
-    CLIENTS_PER_PAGE, ClientKey, ClientsFound, ClientsWanted, SeenClient, SeenConnection, shown_subscriptions,
+    CLIENTS_PER_PAGE, ClientKey, ClientsFound, ClientsWanted, SeenClient, SeenConnection, Subscription,
+    shown_subscriptions,
 };
 
+use super::clients::Client;
 use super::history::CONNECTIONS_PER_CLIENT;
 use super::{ConnKey, Core};
 
 impl Core {
-    /// A page of this worker's clients, connected or not.
+    /// A page of this worker's clients.
     pub fn list_clients(&self, wanted: &ClientsWanted) -> ClientsFound {
         let most = wanted.most.clamp(1, CLIENTS_PER_PAGE);
         let wanted = ClientsWanted { most, ..wanted.clone() };
-        let page = |(keys, up_to): (Vec<ConnKey>, _)| {
-            let clients = keys.into_iter().filter_map(|key| self.see(key, false)).collect();
-            ClientsFound { clients, up_to, ..ClientsFound::default() }
-        };
-        let both = vec![page(self.clients.find_served(&wanted)), page(self.clients.find_parked(&wanted))];
-        ClientsFound::join(both, most, 0)
+        let (keys, up_to) = self.clients.find_served(&wanted);
+        let clients = keys.into_iter().filter_map(|key| self.see(key, false)).collect();
+        ClientsFound { clients, up_to, ..ClientsFound::default() }
     }
 
     /// What this worker knows of a client, with subscriptions and recent connections.
     pub fn describe_client(&self, client: &ClientKey) -> ClientsFound {
-        let key = self.clients.serving_or_parked(client);
+        let key = self.clients.serving(client);
         ClientsFound {
             clients: key.and_then(|key| self.see(key, true)).into_iter().collect(),
             ended: self.history.of(client, self.incarnation.node),
@@ -30,10 +29,15 @@ impl Core {
         }
     }
 
+    fn subscriptions(&self, key: ConnKey, client: &Client) -> Vec<Subscription> {
+        let tenant = &self.tenants[client.tenant()];
+        client.filters().filter_map(|filter| Some((filter.clone(), tenant.options(key, filter)?.to_bits()))).collect()
+    }
+
     fn see(&self, key: ConnKey, in_full: bool) -> Option<SeenClient> {
         let (line, client) = (self.clients.line(key)?, self.clients.client(key)?);
         let session = client.session();
-        let connection = line.connected.then(|| SeenConnection {
+        let connection = Some(SeenConnection {
             from: line.from,
             transport: line.transport.name().to_owned(),
             version: session.dialect.name(session.version).to_owned(),

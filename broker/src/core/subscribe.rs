@@ -46,8 +46,8 @@ pub(super) enum BarrierWaiter {
     /// The answer to a SUBSCRIBE, for the filter at this position in the packet. `replaced`: the subscription that
     /// goes on if the barrier fails.
     Suback { conn: ConnKey, packet_id: PacketId, slot: usize, replaced: Option<Options> },
-    /// A session that moves here.
-    Import(ConnKey),
+    /// A connection that resumes its session.
+    Resume(ConnKey),
 }
 
 impl Barriers {
@@ -219,10 +219,10 @@ impl Core {
     }
 
     /// A barrier ended. `seen`: all workers and live nodes know the filter; otherwise one did not confirm in time.
-    /// Returns the connections whose moving sessions waited for the barrier.
+    /// Returns the connections whose resuming sessions waited for the barrier.
     pub(super) fn on_barrier(&mut self, token: u64, seen: bool, out: &mut Vec<Effect>) -> Vec<ConnKey> {
-        let mut imports = Vec::new();
-        let Some(barrier) = self.barriers.open.remove(&token) else { return imports };
+        let mut resuming = Vec::new();
+        let Some(barrier) = self.barriers.open.remove(&token) else { return resuming };
         let tenant = self.tenants.find(barrier.broker);
         let holds = tenant.is_some_and(|tenant| self.tenants[tenant].barrier_ended(&barrier.filter, token, seen));
         if !seen {
@@ -242,10 +242,10 @@ impl Core {
                     }
                     self.barrier_passed(conn, packet_id, slot, seen);
                 }
-                BarrierWaiter::Import(conn) => imports.push(conn),
+                BarrierWaiter::Resume(conn) => resuming.push(conn),
             }
         }
-        imports
+        resuming
     }
 
     fn barrier_passed(&mut self, key: ConnKey, packet_id: PacketId, slot: usize, seen: bool) {
@@ -323,7 +323,7 @@ impl Core {
         }
     }
 
-    /// Ends all subscriptions of a session that has ended.
+    /// Ends all subscriptions of a connection that has ended.
     pub(super) fn forget_subscriptions(&mut self, key: ConnKey, client: &Client, out: &mut Vec<Effect>) {
         self.uncount_all(client);
         for filter in client.filters() {
@@ -331,7 +331,7 @@ impl Core {
         }
     }
 
-    /// A session is resumed, perhaps with a different token. Removes subscriptions and queued messages that the new
+    /// A session is resumed, perhaps with a different token. Removes the subscriptions that the new
     /// token does not allow. Must be called before any message is sent.
     pub(super) fn drop_forbidden(&mut self, key: ConnKey, out: &mut Vec<Effect>) {
         let Some(client) = self.clients.active(key) else { return };
@@ -347,7 +347,6 @@ impl Core {
         if let Some(client) = self.clients.active(key) {
             let (tenant, strategy) = (client.tenant(), client.settings().shared_strategy);
             let left = client.session_mut().take_shared(&shares);
-            client.session_mut().forbid(|topic| acl.may_receive(topic));
             self.redeliver(tenant, strategy, left);
         }
         self.persist_unawaited(key, forbidden, out);

@@ -216,13 +216,14 @@ impl Core {
 /// All topics with their current values.
 fn values(broker: BrokerId, bulletin: &dyn Bulletin) -> Vec<(String, String)> {
     let (facts, figures) = (bulletin.facts(broker), bulletin.figures(broker));
-    let Figures { counts, connected, kept, subscriptions } = figures;
+    let Figures { counts, connected, subscriptions } = figures;
     let own = [
         ("version", concat!("rookery version ", env!("CARGO_PKG_VERSION")).to_owned()),
         ("uptime", format!("{} seconds", facts.uptime.as_secs())),
         ("clients/connected", connected.to_string()),
-        ("clients/disconnected", kept.to_string()),
-        ("clients/total", (connected + kept).to_string()),
+        // Sessions without a connection are in shards, and belong to no node.
+        ("clients/disconnected", "0".to_owned()),
+        ("clients/total", connected.to_string()),
         ("subscriptions/count", subscriptions.to_string()),
         ("retained messages/count", facts.retained.to_string()),
         ("messages/received", counts.received.to_string()),

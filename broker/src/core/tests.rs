@@ -1,26 +1,27 @@
-//! Tests of a single worker: they give inputs to the core and compare its effects.
+//! Tests of a single worker with a shard behind it, see [`crate::testing`].
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::BytesMut;
 use rookery_base::clock::UnixMillis;
-use rookery_base::ids::{BrokerId, Epoch, IncarnationNumber, NodeId, Nonce, SessionId};
+use rookery_base::ids::{BrokerId, Epoch, NodeId, Nonce};
 use rookery_base::limits::{CONNECT_DEADLINE, LEASE, PUBLISH_TIMEOUT};
 use rookery_base::topics::Acl;
-use rookery_shard::worker_api::{ClaimEvent, ClaimRefusal, FiringWill, InterestChange, Keep, Leave, Need, Run};
+use rookery_shard::worker_api::{
+    ClaimEvent, ClaimRefusal, ClaimRequest, FiringWill, InterestChange, Keep, Leave, Need, Run,
+};
 
 use super::*;
 use crate::mqtt::codec::{
-    Ack, Connect, Disconnect, MessageProperties, Packet, PacketId, Publish, QoS, Sender, Subscribe, SubscribeFilter,
-    Unsubscribe, Version, decode, encode, split,
+    Ack, Connect, Disconnect, MessageProperties, Packet, PacketId, Publish, QoS, Subscribe, SubscribeFilter,
+    Unsubscribe, Version, encode,
 };
+use crate::testing::{BROKER as B, Rig as World};
 
 mod again;
 mod confirm;
 mod costs;
 mod dialects;
-mod drain;
 mod ends;
 mod events;
 mod exempt;
@@ -33,6 +34,7 @@ mod memory;
 mod pages;
 mod pubacks;
 mod qos2;
+mod receipts;
 mod refusals;
 mod retained;
 mod roster;
@@ -42,51 +44,11 @@ mod system;
 mod trace;
 mod wills;
 
-const B: BrokerId = BrokerId(9);
 const PEER: Holder = Holder::Peer(NodeId(2));
 /// The `Leave` of a connection that ends without a DISCONNECT and whose session ends with it.
 const LOST: Leave = Leave { keep: None, fire_will: true };
 /// The `Leave` of a connection that the worker does not know.
 const UNKNOWN: Leave = Leave { keep: Some(Keep { expiry: None, home: None }), fire_will: true };
-
-struct World {
-    core: Core,
-    /// Whether there are other nodes.
-    elsewhere: bool,
-    now: Moment,
-    wall: UnixMillis,
-    serving_until: Moment,
-    revoked: BTreeSet<String>,
-    /// The settings of the broker `B`, for what has no connection.
-    settings: Arc<Settings>,
-}
-
-struct Sight {
-    elsewhere: bool,
-    serving_until: Moment,
-    wall: UnixMillis,
-    revoked: BTreeSet<String>,
-    settings: Arc<Settings>,
-}
-
-impl View for Sight {
-    fn serving_until(&self) -> Moment {
-        self.serving_until
-    }
-    fn elsewhere(&self, transport: Transport) -> Option<String> {
-        self.elsewhere.then(|| format!("two:{transport:?} three:{transport:?}"))
-    }
-
-    fn wall(&self) -> UnixMillis {
-        self.wall
-    }
-    fn admits(&self, admitted: &Admitted) -> Result<(), ReasonCode> {
-        if self.revoked.contains(&*admitted.jti) { Err(ReasonCode::NOT_AUTHORIZED) } else { Ok(()) }
-    }
-    fn settings(&self, broker: BrokerId) -> Option<Arc<Settings>> {
-        (broker == B).then(|| self.settings.clone())
-    }
-}
 
 fn id(n: u16) -> PacketId {
     PacketId::new(n).expect("not zero")
@@ -94,64 +56,7 @@ fn id(n: u16) -> PacketId {
 
 impl World {
     fn new() -> Self {
-        Self::at(1, 0)
-    }
-
-    fn at(node: u64, worker: u16) -> Self {
-        let incarnation = Incarnation { node: NodeId(node), number: IncarnationNumber(1) };
-        let mut core = Core::new(WorkerId(worker), incarnation, 7);
-        core.interest_complete = true;
-        let far = Moment(Duration::from_secs(3600));
-        Self {
-            core,
-            elsewhere: false,
-            now: Moment(Duration::from_secs(1)),
-            wall: UnixMillis(1_000_000),
-            serving_until: far,
-            revoked: BTreeSet::new(),
-            settings: Arc::default(),
-        }
-    }
-
-    fn step(&mut self, input: Input<'_>) -> Vec<Effect> {
-        let (serving_until, wall, revoked) = (self.serving_until, self.wall, self.revoked.clone());
-        let sight = Sight { elsewhere: self.elsewhere, serving_until, wall, revoked, settings: self.settings.clone() };
-        let mut out = Vec::new();
-        self.core.step(self.now, input, &sight, &mut out);
-        out
-    }
-
-    fn flush(&mut self) -> Vec<Effect> {
-        let mut out = Vec::new();
-        self.core.flush(self.now, &mut out);
-        out
-    }
-
-    fn open(&mut self) -> ConnKey {
-        self.core.open(self.now, ([127, 0, 0, 1], 9).into(), None, Transport::Tcp)
-    }
-
-    fn packet(&mut self, conn: ConnKey, version: Version, packet: &Packet) -> Vec<Effect> {
-        let mut bytes = BytesMut::new();
-        encode(packet, version, &mut bytes).expect("encodes");
-        self.step(Input::Read { conn, bytes: &bytes })
-    }
-
-    /// What the server sent since the last call, without reason strings.
-    fn sent(&mut self, conn: ConnKey, version: Version) -> Vec<Packet> {
-        self.sent_in_full(conn, version).into_iter().map(Packet::unexplained).collect()
-    }
-
-    fn sent_in_full(&mut self, conn: ConnKey, version: Version) -> Vec<Packet> {
-        let bytes = self.core.outbound(conn).expect("open").take();
-        let mut rest = &bytes[..];
-        let mut all = Vec::new();
-        while let Some(frame) = split(rest, usize::MAX).expect("well formed") {
-            let packet = decode(Some(version), Sender::Server, frame.first_byte, frame.body(rest)).expect("decodes");
-            all.push(packet);
-            rest = &rest[frame.total..];
-        }
-        all
+        Self::default()
     }
 
     fn admitted(client: &str) -> Admitted {
@@ -177,23 +82,38 @@ impl World {
     }
 
     fn claiming_by(&mut self, connect: Connect) -> (ConnKey, Nonce) {
-        self.claiming_at(B, connect)
-    }
-
-    fn claiming_at(&mut self, broker: BrokerId, connect: Connect) -> (ConnKey, Nonce) {
-        let admitted = Admitted { broker, ..Self::admitted(&connect.client_id) };
-        self.claiming_as(admitted, connect)
+        self.claiming_as(Self::admitted(&connect.client_id), connect)
     }
 
     fn claiming_as(&mut self, admitted: Admitted, connect: Connect) -> (ConnKey, Nonce) {
+        let (conn, claim) = self.until_claim(admitted, connect);
+        (conn, claim.nonce)
+    }
+
+    /// Connects through the shard. The CONNACK is not read yet.
+    fn connecting_as(&mut self, admitted: Admitted, connect: Connect) -> (ConnKey, Nonce) {
+        let (conn, claim) = self.until_claim(admitted, connect);
+        let nonce = claim.nonce;
+        self.perform(vec![Effect::Claim(claim)]);
+        (conn, nonce)
+    }
+
+    /// A client sends a packet of MQTT 5, and the shard answers all that follows.
+    fn send(&mut self, conn: ConnKey, packet: &Packet) -> Vec<Effect> {
+        let effects = self.packet(conn, Version::V5, packet);
+        self.settle(effects)
+    }
+
+    fn until_claim(&mut self, admitted: Admitted, connect: Connect) -> (ConnKey, ClaimRequest) {
         let conn = self.open();
         let effects = self.packet(conn, connect.version, &Packet::Connect(Box::new(connect)));
         assert!(matches!(&effects[..], [Effect::Authenticate { conn: c, .. }] if *c == conn), "{effects:?}");
         let effects = self.step(Input::Authenticated { conn, result: Ok(admitted) });
         let [Effect::Claim(claim)] = &effects[..] else { panic!("{effects:?}") };
-        (conn, claim.nonce)
+        (conn, claim.clone())
     }
 
+    /// Grants a claim in place of the shard.
     fn grant(&mut self, client: &str, nonce: Nonce, epoch: u64) -> Vec<Effect> {
         let client = client.into();
         self.step(Input::Claim(ClaimEvent::Granted { broker: B, client, nonce, epoch: Epoch(epoch), session: None }))
@@ -204,8 +124,8 @@ impl World {
     }
 
     fn connect_to(&mut self, broker: BrokerId, version: Version, client: &str) -> (ConnKey, Nonce) {
-        let (conn, nonce) = self.claiming_at(broker, Connect::new(version, client));
-        assert_eq!(self.grant(client, nonce, 1), []);
+        let (conn, nonce) =
+            self.connecting_as(Admitted { broker, ..Self::admitted(client) }, Connect::new(version, client));
         let sent = self.sent(conn, version);
         assert!(matches!(&sent[..], [Packet::Connack(c)] if c.reason == ReasonCode::SUCCESS), "{sent:?}");
         (conn, nonce)
@@ -523,6 +443,8 @@ fn a_lost_connections_claim_goes_back_once_others_have_what_it_published() {
             assert_eq!(w.step(Input::Accepted { from: PEER, through: 1 }), [back]);
         } else {
             w.now = w.now + Duration::from_secs(1);
+            assert_eq!(w.step(Input::Tick), []);
+            w.now = w.now + PUBLISH_TIMEOUT;
             assert_eq!(w.step(Input::Tick), [back], "but not for ever");
         }
     }
@@ -633,7 +555,7 @@ fn the_end_of_the_lease_ends_every_connection_before_anything_is_read() {
     let mut w = World::new();
     let a = w.subscribed("a", "t", QoS::AtMostOnce);
     let (p, _) = w.connect(Version::V5, "p");
-    w.serving_until = w.now + LEASE;
+    w.view.serving_until = w.now + LEASE;
     w.now = w.now + LEASE;
     w.publish(p, "t", Some(1));
     assert_eq!(w.sent(a, Version::V5), [disconnect(ReasonCode::USE_ANOTHER_SERVER)]);
@@ -644,7 +566,7 @@ fn the_end_of_the_lease_ends_every_connection_before_anything_is_read() {
 fn p13_without_a_lease_a_connect_is_refused_with_a_reason() {
     let mut w = World::new();
     let (waiting, nonce) = w.claiming(Version::V5, "w");
-    w.serving_until = w.now;
+    w.view.serving_until = w.now;
     let effects = w.step(Input::Tick);
     assert!(effects.contains(&Effect::Abandon { broker: B, client: "w".into(), nonce }), "{effects:?}");
     let refused = |w: &mut World, conn| match &w.sent(conn, Version::V5)[..] {
@@ -759,7 +681,7 @@ fn p2_a_revoked_token_ends_its_connection_and_no_other() {
     let mut w = World::new();
     let (a, _) = w.connect(Version::V5, "a");
     let (b, _) = w.connect(Version::V5, "b");
-    w.revoked.insert("jti-a".into());
+    w.view.revoked.insert("jti-a".into());
     w.step(Input::Recheck { broker: Some(B) });
     assert_eq!(w.sent(a, Version::V5), [disconnect(ReasonCode::NOT_AUTHORIZED)]);
     assert_eq!(w.sent(b, Version::V5), []);
@@ -769,7 +691,7 @@ fn p2_a_revoked_token_ends_its_connection_and_no_other() {
 fn p2_a_token_revoked_between_check_and_grant_admits_nobody() {
     let mut w = World::new();
     let (a, nonce) = w.claiming(Version::V5, "a");
-    w.revoked.insert("jti-a".into());
+    w.view.revoked.insert("jti-a".into());
     let effects = w.grant("a", nonce, 1);
     assert!(effects.iter().any(|e| matches!(e, Effect::Release { .. })), "{effects:?}");
     assert!(matches!(&w.sent(a, Version::V5)[..], [Packet::Connack(c)] if c.reason == ReasonCode::NOT_AUTHORIZED));
@@ -779,7 +701,7 @@ fn p2_a_token_revoked_between_check_and_grant_admits_nobody() {
 fn an_expired_token_and_a_silent_client_are_told() {
     let mut w = World::new();
     let (conn, _) = w.claiming_with_expiry();
-    w.wall = UnixMillis(2_000_000);
+    w.view.wall = UnixMillis(2_000_000);
     w.step(Input::Tick);
     assert_eq!(w.sent(conn, Version::V5), [disconnect(ReasonCode::NOT_AUTHORIZED)]);
     let quiet = w.open();

@@ -6,7 +6,6 @@ use std::time::Duration;
 use rookery_base::clock::Moment;
 use rookery_base::ids::BrokerId;
 
-use super::clients::Client;
 use super::keys::FOR_SHARDS;
 use super::{ConnKey, Core, Effect, Settings, View};
 use crate::mqtt::codec::ReasonCode;
@@ -15,7 +14,7 @@ use crate::mqtt::session::Ending;
 /// How often deadlines are checked, so they may be exceeded by this much. The shortest one is the second for which a
 /// connection with a revoked token may live (P2).
 const TICK: Duration = Duration::from_millis(250);
-/// The same for a worker that has neither connections nor sessions.
+/// The same for a worker that has no connections.
 const IDLE_TICK: Duration = Duration::from_millis(500);
 
 impl Core {
@@ -27,16 +26,7 @@ impl Core {
             self.note_last_refusal(*key, *why);
         }
         self.end_all(overdue, out);
-        self.discard_overdue(now, out);
-        // An import that is repeated counts on the same messages.
-        if !self.switch.is_on() {
-            self.drop_expired(now);
-        }
-        self.tick_switch();
         self.tick_feeds(now, out);
-        self.ask_again(out);
-        self.find_ended(now, out);
-        self.tick_given(now);
         self.recount();
         self.tick_system(now);
         self.end_abandoned_traces(now);
@@ -62,16 +52,12 @@ impl Core {
     /// Checks whether the clients of `broker`, or of all brokers, are still admitted.
     pub(super) fn on_recheck(&mut self, broker: Option<BrokerId>, view: &dyn View, out: &mut Vec<Effect>) {
         let of = |it: BrokerId| broker.is_none_or(|broker| broker == it);
-        // An entrusted session has no connection, so no token matters.
-        let clients = self.clients.admitted().filter(|(key, it)| of(it.broker) && !self.moves.is_entrusted(*key));
+        let clients = self.clients.admitted().filter(|(_, it)| of(it.broker));
         let withdrawn: Vec<(ConnKey, Ending)> = clients
             .filter_map(|(key, admitted)| {
                 Some((key, Ending::with(view.admits(admitted).err()?, "the token or its broker is not valid any more")))
             })
             .collect();
-        // Sessions without a connection also stay, unless their broker was deleted.
-        let gone = |client: &Client| view.admits(client.admitted()) == Err(ReasonCode::ADMINISTRATIVE_ACTION);
-        self.discard_where(|client| of(client.broker()) && gone(client), out);
         self.end_all(withdrawn, out);
     }
 

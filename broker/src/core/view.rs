@@ -241,7 +241,7 @@ pub enum Principal {
     Link,
     /// A key of this ingest.
     Ingest(IngestId),
-    /// Nothing: the session came from a disk or from another node, and its client has not connected here.
+    /// Unused. It keeps the numbers of the later variants.
     Absent,
     /// A user's password. The number is the version of the user and of the rules for it.
     User(u64),

@@ -79,7 +79,7 @@ impl Wills {
     ) -> Cow<'a, [Receiver]> {
         let mut receivers = match self.seen.arrives(now, broker, name) {
             None => Cow::Borrowed(to),
-            Some(before) => Cow::Owned(moved_here_since(clients, before, to)),
+            Some(before) => Cow::Owned(resumed_since(clients, before, to)),
         };
         let own = |receiver: &Receiver| {
             client.is_some()
@@ -190,9 +190,9 @@ fn hashed_client(clients: &Clients, key: ConnKey) -> Option<u64> {
     Some(Publisher::of(clients.client(key)?.id()).hash())
 }
 
-/// The receivers whose sessions moved here after the will number `before` had arrived. They did not get it from this
+/// The receivers whose sessions were resumed after the will number `before` had arrived. They did not get it from this
 /// worker.
-fn moved_here_since(clients: &Clients, before: u64, to: &[Receiver]) -> Vec<Receiver> {
+fn resumed_since(clients: &Clients, before: u64, to: &[Receiver]) -> Vec<Receiver> {
     let wills_before = |key: ConnKey| clients.client(key)?.wills_before();
     to.iter().filter(|it| wills_before(it.conn).is_some_and(|wills| wills >= before)).cloned().collect()
 }

@@ -8,7 +8,7 @@ use rookery_base::small_map::SmallMap;
 use rookery_shard::worker_api::{ClusterEvent, FeedEvent, Holder};
 
 use super::Shared;
-use super::turns::{SAVE_BYTES, Turns};
+use super::turns::Turns;
 use crate::core::{Input, Passed, Via, origin};
 use crate::mailbox::Mail;
 use crate::transport::Incoming;
@@ -63,23 +63,8 @@ impl Turns {
             Mail::LocalAccepted { from, through } => {
                 shared.step(Input::Accepted { from: Holder::Worker(from), through });
             }
-            Mail::Asked { asked, answer } => shared.asked(&asked, answer),
-            Mail::Entrust { entrusted, answer } => shared.entrust(*entrusted, answer),
-            Mail::Offered { offer, answer } => shared.offered(&offer, answer),
-            Mail::ListKept(answer) => answer(shared.core.borrow().kept_sessions()),
-            Mail::Copy { from, answer } => {
-                let (sessions, next) = shared.core.borrow().copy(from);
-                answer(sessions, next);
-            }
             Mail::Clients { asked, answer } => shared.clients(&asked, answer),
             Mail::Evict { client, answer } => shared.evict(&client, answer),
-            Mail::Home { session, epoch } => shared.step(Input::Home { session: &session, epoch }),
-            Mail::AwaitHomes(awaits) => shared.step(Input::AwaitHomes(awaits)),
-            Mail::Drain { broker, to, answer } => shared.drain(broker, to, answer),
-            Mail::Hold(answer) => shared.hold(answer),
-            Mail::Export { after, answer } => answer(shared.core.borrow_mut().export(after.as_ref(), SAVE_BYTES)),
-            Mail::ShardQueues(sharding) => shared.step(Input::ShardQueues(sharding)),
-            Mail::Fetched { conn, reply } => shared.step(Input::Fetched { conn, reply }),
             Mail::Counted { conn, elsewhere } => shared.step(Input::Counted { conn, elsewhere }),
             Mail::Stored { batches, through } => shared.stored(batches, through),
             Mail::Retained { conn, broker, filter, page } => shared.on_retained(conn, broker, &filter, page),
@@ -104,7 +89,7 @@ impl Turns {
             }
             Mail::EndRedirect => shared.step(Input::EndRedirect),
             Mail::Sync(done) => done(),
-            Mail::Stop(how) => self.stop = Some(how),
+            Mail::Stop { reason } => self.stop = Some(reason),
         }
     }
 

@@ -22,7 +22,8 @@ use tokio::time::{Sleep, sleep, timeout};
 use super::due::Alarm;
 use super::{Input, PROGRESS_EVERY, Shared, Stats};
 use crate::core::ConnKey;
-use crate::mailbox::{Mail, Mailbox, Stop};
+use crate::mailbox::{Mail, Mailbox};
+use crate::mqtt::codec::ReasonCode;
 use crate::serve::Connection;
 use crate::transport::Incoming;
 
@@ -30,8 +31,6 @@ use crate::transport::Incoming;
 const STATS_EVERY: Duration = Duration::from_millis(500);
 /// How long a stopping worker waits until its clients' sockets are closed.
 const DRAIN: Duration = Duration::from_secs(2);
-/// Approximate bytes of sessions that are handed over at one time.
-pub(super) const SAVE_BYTES: usize = 4 << 20;
 /// A worker has little to do if a turn concerns at most so many connections. It also serves at most so many for a sleeper.
 const FEW_CONNECTIONS: usize = 8;
 /// Most ready sockets in one turn. Mail and ticks must not wait for all of them.
@@ -45,7 +44,8 @@ pub(crate) struct Turns {
     pub(super) mail: Vec<Mail>,
     /// The slots of connections whose sockets or timers are ready, each once.
     woken: VecDeque<u32>,
-    pub(super) stop: Option<Stop>,
+    /// The reason code for clients, once [`Mail::Stop`] has come.
+    pub(super) stop: Option<ReasonCode>,
     /// Has the worker's sockets and timers.
     runtime: Handle,
 }
@@ -131,8 +131,8 @@ impl Turns {
         let has_mail = !self.mail.is_empty();
         self.sweep();
         // A stopping worker also closes the connections that this mail has brought.
-        if let Some(Stop { reason, .. }) = self.stop.as_ref().filter(|_| has_mail) {
-            self.shared.step(Input::CloseAll { reason: *reason });
+        if has_mail && let Some(reason) = self.stop {
+            self.shared.step(Input::CloseAll { reason });
         }
         let input_before = self.shared.input_bytes.get();
         for _ in 0..self.woken.len().min(SOCKETS_PER_TURN) {
@@ -216,10 +216,9 @@ impl Turns {
         !self.has_work() && self.shared.core.get_mut().apply_without_effects(changes)
     }
 
-    /// Waits until the sockets are closed, then hands over the sessions that the worker keeps. Until then, it still accepts
-    /// messages for these sessions.
+    /// Waits until the sockets are closed.
     async fn wind_down(&mut self, ticker: &mut Ticker) {
-        let (mailbox, save) = (self.shared.mailbox(), self.stop.as_mut().and_then(|stop| stop.save.take()));
+        let mailbox = self.shared.mailbox();
         let all_closed = async {
             while self.shared.core.borrow().connections() > 0 || self.shared.needs_flush() {
                 if self.has_work() {
@@ -232,14 +231,6 @@ impl Turns {
         };
         if timeout(DRAIN, all_closed).await.is_err() {
             tracing::warn!("some connections did not close in time");
-        }
-        let Some(save) = save else { return };
-        let mut after = None;
-        loop {
-            let part = self.shared.core.borrow().save(after.as_ref(), SAVE_BYTES);
-            let Some(last) = part.last() else { return };
-            after = Some((last.broker, last.client.clone()));
-            save(part);
         }
     }
 }

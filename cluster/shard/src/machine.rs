@@ -47,6 +47,11 @@ impl<O: Observer> Machine<O> {
         &self.state
     }
 
+    /// The state and the observer, for a caller that acts on what the observer was told.
+    pub fn parts(&mut self) -> (&ShardState, &mut O) {
+        (&self.state, &mut self.observer)
+    }
+
     /// As [`ShardState::next_span`], without the messages of an entry that the store has yet to get.
     pub fn next_stored_span(&self, from: Key) -> Option<QueueSpan> {
         let mut span = self.state.next_span(from)?;

@@ -280,7 +280,7 @@ pub struct ClaimWill {
     pub delay: u32,
 }
 
-/// The worker that has a disconnected session's queue and in-flight messages.
+/// The worker of 0.1.0 that had a disconnected session's queue. Logs and snapshots name it until the queue is imported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Home {
     /// The node and its incarnation. When the incarnation ends, queue and in-flight messages are lost, except for what
@@ -288,24 +288,6 @@ pub struct Home {
     pub incarnation: Incarnation,
     /// Its worker.
     pub worker: WorkerId,
-}
-
-/// A request to the worker that keeps a session (R14).
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SessionAsked {
-    /// The broker.
-    pub broker: BrokerId,
-    /// The client.
-    pub client: ClientId,
-    /// The session. Other sessions of the client do not count.
-    pub session: SessionId,
-    /// Whether the session is taken over. Otherwise only its subscriptions are read.
-    pub take: bool,
-    /// Epoch of the claim that asks. A home refuses claims older than the one it served last.
-    pub epoch: Epoch,
-    /// The incarnation that asks; `None` if it runs an earlier version. A home gives nothing to an incarnation that has
-    /// ended.
-    pub by: Option<Incarnation>,
 }
 
 /// Changes of a session's subscriptions, which its shard must store.
@@ -327,17 +309,6 @@ pub struct SubscriptionChanges {
     pub shares: Vec<(Arc<str>, Membership)>,
 }
 
-/// A session that a worker keeps while its client is disconnected.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KeptSession {
-    /// The broker.
-    pub broker: BrokerId,
-    /// The client.
-    pub client: ClientId,
-    /// Its ID.
-    pub session: SessionId,
-}
-
 /// The session that a connection gets with its claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionGrant {
@@ -345,40 +316,14 @@ pub struct SessionGrant {
     pub id: SessionId,
     /// Whether the client had the session before.
     pub present: bool,
-    /// The worker that has its queue. `None` if the queue is lost; the shard still has the subscriptions.
+    /// Unused by workers. It is part of the encoding.
     pub home: Option<Home>,
 }
 
 /// A subscription of a session: the filter as the client sent it, and its options, encoded by the broker.
 pub type Subscription = (Arc<str>, u64);
 
-/// Whether a session with these subscription options ends when its queue and in-flight messages are lost. With a QoS 2
-/// subscription it ends, because the client's packet identifiers are unknown. Without any subscription it ends, because
-/// nothing would be left. The lowest two bits of the options are the QoS.
-pub fn ends_with_its_state(options: impl Iterator<Item = u64>) -> bool {
-    let (mut options, mut any) = (options, false);
-    options.any(|options| {
-        any = true;
-        options & 0b11 == 2
-    }) || !any
-}
-
-/// An offer of a session's queue to another node. A worker of that node becomes the session's home, unless it is
-/// already.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SessionOffer {
-    /// The session.
-    pub session: KeptSession,
-    /// The worker that has its queue now.
-    pub at: Home,
-    /// The session's home when that queue was up to date.
-    pub from: Home,
-    /// The worker that is already the session's home, but has only its subscriptions. `None` if the other node has to
-    /// choose one.
-    pub to: Option<WorkerId>,
-}
-
-/// A session that a stopping node saves to disk. Fields are only ever appended, with a new version of the file.
+/// A session as 0.0.1 and 0.1.0 saved it to disk or to a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedSession {
     /// The broker.
@@ -424,6 +369,6 @@ pub struct Keep {
     /// Session expiry, seconds; `u32::MAX`: never. `None`: the claim never served, so the earlier expiry stays in
     /// force.
     pub expiry: Option<u32>,
-    /// The worker that has its queue. `None`: the home stays the same.
+    /// The home that a worker of 0.1.0 named. `None`: the home stays the same.
     pub home: Option<Home>,
 }

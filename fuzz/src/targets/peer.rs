@@ -1,18 +1,16 @@
-//! What other nodes and workers send to a worker: batches of publishes, wills, moved sessions, retained messages.
+//! What other nodes and workers send to a worker: batches of publishes, wills, imported sessions, retained messages.
 
 use bytes::Bytes;
-use rookery_base::ids::{Incarnation, IncarnationNumber, NodeId, SessionId, WillName, WorkerId};
-use rookery_broker::core::{Fetched, Input, Via};
+use rookery_base::ids::{WillName, WorkerId};
+use rookery_broker::core::{Input, Via};
 use rookery_broker::mqtt::codec::{Packet, Publish, QoS, Version};
-use rookery_shard::worker_api::{FiringWill, Home, Run, SessionGrant};
+use rookery_broker::testing::{BROKER, SAVED_SESSION};
+use rookery_shard::worker_api::{FiringWill, Run};
 use rookery_storage::retained::Time;
 
 use super::head;
-use super::world::{BROKER, World, bytes_of, connect_bytes};
+use super::world::{World, bytes_of, connect_bytes, persistent_connect_bytes};
 use crate::corpus;
-
-/// The CONNECT of the client "other", whose session outlives the connection.
-const LASTING: &[u8] = b"\x10\x17\x00\x04MQTT\x05\x00\x00\x3c\x05\x11\x00\x00\x0e\x10\x00\x05other";
 
 /// The first byte selects the kind, then come the bytes.
 pub fn run(input: &[u8]) -> Result<(), String> {
@@ -23,7 +21,7 @@ pub fn run(input: &[u8]) -> Result<(), String> {
         0 => forwarded(&mut world, Via::Worker, bytes)?,
         1 => forwarded(&mut world, Via::Node { workers: &[WorkerId(0), WorkerId(1)], seq: u64::from(how) }, bytes)?,
         2 => world.step(Input::Will { token: 3, broker: BROKER, will: &will(bytes) })?,
-        3 => moved(&mut world, bytes)?,
+        3 => imported(&mut world, bytes)?,
         _ => kept(&mut world, bytes)?,
     }
     world.sings()?;
@@ -47,12 +45,12 @@ fn forwarded(world: &mut World, via: Via<'_>, body: Bytes) -> Result<(), String>
     world.close(conn)
 }
 
-fn moved(world: &mut World, state: Bytes) -> Result<(), String> {
-    let incarnation = Incarnation { node: NodeId(2), number: IncarnationNumber(1) };
-    let home = Some(Home { incarnation, worker: WorkerId(0) });
-    world.grant_next(SessionGrant { id: SessionId(5), present: true, home }, Fetched::State(state));
+fn imported(world: &mut World, state: Bytes) -> Result<(), String> {
+    if !world.import(state) {
+        return Ok(());
+    }
     let conn = world.open();
-    world.read(conn, LASTING)?;
+    world.read(conn, &persistent_connect_bytes(Version::V5))?;
     world.sings()?;
     world.close(conn)
 }
@@ -83,29 +81,11 @@ pub fn seeds() -> Vec<Vec<u8>> {
     bodies.push(b"\x02\x00\x00\x00\x0b\x00\x03t/1\x00\x02\x00\x05xy".to_vec());
     bodies.push(bodies.concat());
     bodies.extend(corpus::wire());
-    let mut all = vec![[&[3], &state()[..]].concat()];
+    let mut all = vec![[&[3], SAVED_SESSION].concat()];
     // A retained message as it is stored, with its publisher.
     all.push([&b"\x04\x09\x09\x01\x01\x02\x03\x04\x05\x06\x07\x08"[..], &bodies[1]].concat());
     all.extend((0..5).flat_map(|how| bodies.iter().map(move |body| [&[how], &body[..]].concat())));
     all
-}
-
-/// The state of a session that has a subscription and a queued message.
-fn state() -> Bytes {
-    let mut world = World::new().expect("a canary that sings");
-    let conn = world.open();
-    world.read(conn, LASTING).expect("a connection");
-    // SUBSCRIBE to "canary/#" with QoS 2.
-    world.read(conn, b"\x82\x0e\x00\x01\x00\x00\x08canary/#\x02").expect("a subscription");
-    world.close(conn).expect("a session");
-    // A QoS 1 publish, which is queued for the session.
-    let body = Bytes::from_static(b"\x32\x12\x00\x0ccanary/sings\x00\x05\x00x");
-    let runs = [Run { broker: BROKER, count: 1, body, retained: Vec::new() }];
-    world.step(Input::Forwarded { origin: 77, via: Via::Worker, runs: &runs }).expect("a batch");
-    match world.ask(2) {
-        Ok(Some(Fetched::State(state))) => state,
-        other => panic!("no session: {other:?}"),
-    }
 }
 
 #[cfg(test)]
@@ -123,8 +103,8 @@ mod tests {
         world.step(Input::Will { token: 3, broker: BROKER, will: &will(body) }).expect("a will");
         assert_eq!(world.overheard(), Ok(1));
         let got = world.others_got();
-        moved(&mut world, state()).expect("a session");
-        assert_eq!(world.others_got(), got + 1, "the message that waited");
+        imported(&mut world, SAVED_SESSION.into()).expect("a session");
+        assert_eq!(world.others_got(), got + 1, "the message in flight");
         let mut world = World::new().expect("a canary");
         let by = &seeds()[1][1..];
         kept(&mut world, Bytes::copy_from_slice(by)).expect("a message that is kept");

@@ -1,22 +1,29 @@
 //! A client that sends any bytes. Another client of the same worker must not notice it.
 
-use rookery_broker::mqtt::codec::{Packet, PacketId, Publish, QoS, Subscribe, SubscribeFilter, Version};
+use rookery_broker::mqtt::codec::{
+    Ack, Packet, PacketId, Publish, QoS, ReasonCode, Subscribe, SubscribeFilter, Unsubscribe, Version,
+};
 
 use super::head;
-use super::world::{World, bytes_of, connect_bytes};
+use super::world::{World, bytes_of, connect_bytes, persistent_connect_bytes};
 use crate::corpus;
 
 /// Bytes between two steps of the clock: as many as one read of a socket returns.
 const READ: usize = 4096;
+/// The bit of the first byte that asks for a persistent session.
+const PERSISTENT: u8 = 16;
 
-/// A byte, then what the client sends. The byte decides whether a CONNECT is sent first, its version, whether another
-/// client subscribes to everything, and in which pieces the bytes arrive.
+/// A byte, then what the client sends. The byte decides whether a CONNECT is sent first, its version, whether its
+/// session is persistent, whether time passes, and in which pieces the bytes arrive.
 pub fn run(input: &[u8]) -> Result<(), String> {
     let (how, bytes) = head(input);
     let mut world = World::new()?;
     let conn = world.open();
+    let version = if how & 2 == 0 { Version::V5 } else { Version::V311 };
     if how & 1 == 0 {
-        world.read(conn, &connect_bytes(if how & 2 == 0 { Version::V5 } else { Version::V311 }, "other"))?;
+        let connect =
+            if how & PERSISTENT == 0 { connect_bytes(version, "other") } else { persistent_connect_bytes(version) };
+        world.read(conn, &connect)?;
     }
     let piece = if how & 8 == 0 { READ } else { 1 + usize::from(how >> 4) };
     for bytes in bytes.chunks(piece).take(READ) {
@@ -27,6 +34,10 @@ pub fn run(input: &[u8]) -> Result<(), String> {
         world.wait(u64::from(how) * 1000)?;
         world.sings()?;
     }
+    world.close(conn)?;
+    // The next connection finds whatever this one has left in the shard.
+    let conn = world.open();
+    world.read(conn, &persistent_connect_bytes(version))?;
     world.close(conn)?;
     world.sings()
 }
@@ -50,6 +61,21 @@ pub fn seeds() -> Vec<Vec<u8>> {
                 let publish = Publish { topic, payload, qos, packet_id, ..Publish::default() };
                 talk.extend(bytes_of(&Packet::Publish(Box::new(publish)), version));
             }
+        }
+        all.push(talk.clone());
+        // In pieces, so that the messages are back from the shard before they are acknowledged.
+        talk[0] |= PERSISTENT | 8;
+        let ack = |id| Ack::new(PacketId::new(id).expect("not zero"), ReasonCode::SUCCESS);
+        let filters = vec!["t/#".into(), "$share/g/canary/sings".into()];
+        let unsubscribe = Unsubscribe { packet_id: PacketId::MAX, filters, user_properties: Vec::new() };
+        for packet in [
+            Packet::Puback(ack(1)),
+            Packet::Pubrec(ack(3)),
+            Packet::Pubrel(ack(9)),
+            Packet::Unsubscribe(unsubscribe),
+            Packet::Pubcomp(ack(3)),
+        ] {
+            talk.extend(bytes_of(&packet, version));
         }
         all.push(talk);
     }

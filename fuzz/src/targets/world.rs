@@ -4,23 +4,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use rookery_base::clock::{Moment, UnixMillis};
-use rookery_base::ids::{BrokerId, Epoch, Incarnation, IncarnationNumber, NodeId, SessionId, WorkerId};
-use rookery_base::topics::Acl;
-use rookery_broker::core::{
-    Admitted, ConnKey, Core, Effect, Fetched, Input, Principal, Retaining, Settings, Transport, Unkept, View,
-};
+use rookery_base::clock::UnixMillis;
+use rookery_base::ids::{BrokerId, NodeId};
+use rookery_broker::core::{Admitted, ConnKey, Effect, Input, Principal, Retaining, Settings, Unkept};
 use rookery_broker::mqtt::codec::{
-    Connect, Packet, PacketId, Publish, QoS, ReasonCode, Sender, Subscribe, SubscribeFilter, Version, decode, encode,
-    split,
+    Connect, Packet, PacketId, Publish, QoS, Subscribe, SubscribeFilter, Version, encode, split,
 };
-use rookery_shard::worker_api::{ClaimEvent, Replicas, SessionAsked, SessionGrant, SubscriptionChanges};
+use rookery_broker::testing::{BROKER, Rig};
+use rookery_shard::worker_api::Replicas;
 use rookery_storage::retained::{Record, Source, Stamp, Table, Time};
 
 use super::ensure;
 
-/// The broker of all clients.
-pub const BROKER: BrokerId = BrokerId(9);
 /// The topic that the canary publishes and subscribes to.
 const CANARY: &str = "canary/sings";
 /// Most rounds of effects and answers that one input may cause. More means an endless loop.
@@ -28,16 +23,9 @@ const MAX_ROUNDS: usize = 10_000;
 
 /// The core of a worker, and the rest of a node.
 pub struct World {
-    core: Core,
-    now: Moment,
-    epoch: u64,
+    rig: Rig,
     canary: ConnKey,
     songs: u64,
-    /// The session that the next claim gets, see [`World::grant_next`].
-    next_grant: Option<(SessionGrant, Fetched)>,
-    fetched: Option<Fetched>,
-    /// The last answer to a worker that asked for a session.
-    answered: Option<Fetched>,
     others_got: usize,
     /// The retained messages.
     retained: Table,
@@ -67,27 +55,6 @@ impl Retaining for Keeper {
     }
 }
 
-struct Sight;
-
-impl View for Sight {
-    fn serving_until(&self) -> Moment {
-        Moment(Duration::from_secs(1 << 30))
-    }
-    fn elsewhere(&self, _: Transport) -> Option<String> {
-        None
-    }
-
-    fn wall(&self) -> UnixMillis {
-        UnixMillis(1_000_000)
-    }
-    fn admits(&self, _: &Admitted) -> Result<(), ReasonCode> {
-        Ok(())
-    }
-    fn settings(&self, _: BrokerId) -> Option<Arc<Settings>> {
-        None
-    }
-}
-
 /// A packet's bytes.
 pub fn bytes_of(packet: &Packet, version: Version) -> Vec<u8> {
     let mut bytes = BytesMut::new();
@@ -100,28 +67,19 @@ pub fn connect_bytes(version: Version, client: &str) -> Vec<u8> {
     bytes_of(&Packet::Connect(Box::new(Connect::new(version, client))), version)
 }
 
+/// The CONNECT of the client `other` that begins or resumes a persistent session.
+pub fn persistent_connect_bytes(version: Version) -> Vec<u8> {
+    let mut connect = Connect { clean_start: false, ..Connect::new(version, "other") };
+    connect.properties.session_expiry = (version == Version::V5).then_some(3600);
+    bytes_of(&Packet::Connect(Box::new(connect)), version)
+}
+
 impl World {
     /// A core with the canary connected.
     pub fn new() -> Result<Self, String> {
-        let incarnation = Incarnation { node: NodeId(1), number: IncarnationNumber(1) };
-        let core = Core::new(WorkerId(0), incarnation, 7);
-        let canary = ConnKey { index: u32::MAX, generation: 0 };
-        let now = Moment(Duration::from_secs(1));
-        let mut world = Self {
-            core,
-            now,
-            epoch: 0,
-            canary,
-            songs: 0,
-            next_grant: None,
-            fetched: None,
-            answered: None,
-            others_got: 0,
-            retained: Table::default(),
-            fault: None,
-        };
-        world.step(Input::InterestComplete)?;
-        world.canary = world.open();
+        let mut rig = Rig::default();
+        let canary = rig.open();
+        let mut world = Self { rig, canary, songs: 0, others_got: 0, retained: Table::default(), fault: None };
         world.read(world.canary, &connect_bytes(Version::V5, "canary"))?;
         let subscribe = Subscribe {
             packet_id: PacketId::new(1).ok_or("1 is no identifier")?,
@@ -136,31 +94,22 @@ impl World {
 
     /// Opens a connection.
     pub fn open(&mut self) -> ConnKey {
-        self.core.open(self.now, ([127, 0, 0, 1], 9).into(), None, Transport::Tcp)
+        self.rig.open()
     }
 
-    /// The next granted claim gets this session, and its state is `state`.
-    pub fn grant_next(&mut self, session: SessionGrant, state: Fetched) {
-        self.next_grant = Some((session, state));
+    /// Imports a session of 0.1.0 for the client `other`. Returns whether its state could be decoded.
+    pub fn import(&mut self, state: Bytes) -> bool {
+        self.rig.shard.import("other", state, self.rig.view.wall, Duration::ZERO).is_ok()
     }
 
     /// From now on `message` is retained on the topic `t/1`, in the format of other nodes and of the disk.
     pub fn keeps(&mut self, message: Bytes) -> Result<(), String> {
-        self.core.retain(Arc::new(Keeper));
+        self.rig.core.retain(Arc::new(Keeper));
         let stamp = Stamp { time: Time(7), node: NodeId(2) };
         let record = Record { stamp, expires: None, message: Some(message) };
-        self.retained.merge(self.now, BROKER, "t/1", record, Source::Copied);
+        self.retained.merge(self.rig.now, BROKER, "t/1", record, Source::Copied);
         self.step(Input::RetainedInStep)?;
         self.step(Input::RetainedComplete)
-    }
-
-    /// The answer for a worker that asks for session `id` of the client `other`.
-    pub fn ask(&mut self, id: u64) -> Result<Option<Fetched>, String> {
-        let client = Arc::from("other");
-        let (session, epoch) = (SessionId(id), Epoch(u64::MAX));
-        let asked = SessionAsked { broker: BROKER, client, session, take: true, epoch, by: None };
-        self.step(Input::Asked { ticket: 1, asked: &asked })?;
-        Ok(self.answered.take())
     }
 
     /// How many messages from others the canary got since it last published.
@@ -176,7 +125,7 @@ impl World {
 
     /// Passes a client's bytes to the core, if it wants to read from this client.
     pub fn read(&mut self, conn: ConnKey, bytes: &[u8]) -> Result<(), String> {
-        if self.core.wants_read(conn) {
+        if self.rig.core.wants_read(conn) {
             self.step(Input::Read { conn, bytes })?;
         }
         Ok(())
@@ -184,22 +133,24 @@ impl World {
 
     /// Moves the clock forward.
     pub fn wait(&mut self, millis: u64) -> Result<(), String> {
-        self.now = self.now + Duration::from_millis(millis);
-        self.step(Input::Tick)
+        let effects = self.rig.pass(Duration::from_millis(millis));
+        self.settle(effects)
     }
 
     /// Passes an input to the core, and answers all effects that follow.
     pub fn step(&mut self, input: Input<'_>) -> Result<(), String> {
-        let mut effects = Vec::new();
-        self.core.step(self.now, input, &Sight, &mut effects);
+        let effects = self.rig.step(input);
+        self.settle(effects)
+    }
+
+    fn settle(&mut self, mut effects: Vec<Effect>) -> Result<(), String> {
         for _ in 0..MAX_ROUNDS {
             let mut next = Vec::new();
-            effects.drain(..).for_each(|effect| self.answer(effect, &mut next));
-            if self.core.has_batches() {
-                self.core.flush(self.now, &mut next);
+            for effect in self.rig.settle(effects) {
+                self.answer(effect, &mut next);
             }
             self.write_all(None);
-            if next.is_empty() && !self.core.has_batches() {
+            if next.is_empty() && !self.rig.core.has_batches() {
                 return self.fault.take().map_or(Ok(()), Err);
             }
             effects = next;
@@ -209,45 +160,15 @@ impl World {
 
     fn answer(&mut self, effect: Effect, out: &mut Vec<Effect>) {
         let input = match effect {
-            Effect::Authenticate { conn, request } => {
-                let client = if request.client_id == "canary" { "canary" } else { "other" };
+            Effect::Authenticate { conn, .. } => {
+                let client = if conn == self.canary { "canary" } else { "other" };
                 Input::Authenticated { conn, result: Ok(admitted(client)) }
             }
-            Effect::Claim(claim) => {
-                self.epoch += 1;
-                let grant = self.next_grant.take();
-                let session = grant.as_ref().map(|(session, _)| *session).or_else(|| {
-                    (claim.session_expiry > 0).then_some(SessionGrant {
-                        id: SessionId(self.epoch),
-                        present: false,
-                        home: None,
-                    })
-                });
-                self.fetched = grant.map(|(_, state)| state);
-                let (broker, client, nonce, epoch) = (claim.broker, claim.client, claim.nonce, Epoch(self.epoch));
-                Input::Claim(ClaimEvent::Granted { broker, client, nonce, epoch, session })
-            }
-            Effect::Persist(SubscriptionChanges { nonce, token, .. }) => {
-                Input::Claim(ClaimEvent::Persisted { nonce, token, stored: true })
-            }
-            Effect::Recall { nonce, .. } => {
-                Input::Claim(ClaimEvent::Recalled { nonce, subscriptions: Some(Vec::new()) })
-            }
-            Effect::Fetch { conn, asked, .. } => {
-                let described = Fetched::Described(vec![(Arc::from("t/#"), 2)]);
-                let reply = if asked.take { self.fetched.take().unwrap_or(Fetched::Gone) } else { described };
-                Input::Fetched { conn, reply }
-            }
-            Effect::Answer { reply, .. } => {
-                self.answered = Some(reply);
-                return;
-            }
             Effect::ReadRetained { conn, broker, filter, after, most } => {
-                let page = self.retained.page(broker, &filter, after, Sight.wall(), most);
-                self.core.step(self.now, Input::Retained { conn, filter: &filter, page }, &Sight, out);
+                let page = self.retained.page(broker, &filter, after, self.rig.view.wall, most);
+                out.extend(self.rig.step(Input::Retained { conn, filter: &filter, page }));
                 return;
             }
-            Effect::Subscribe { token, .. } => Input::Barrier { token, seen: true },
             Effect::CountSubscribers { conn, filters, .. } => {
                 Input::Counted { conn, elsewhere: Some(vec![0; filters.len()]) }
             }
@@ -258,19 +179,20 @@ impl World {
             }
             _ => return,
         };
-        self.core.step(self.now, input, &Sight, out);
+        out.extend(self.rig.step(input));
     }
 
     /// Takes the bytes for all sockets except the canary's. `closing` is a connection that is being closed.
     fn write_all(&mut self, closing: Option<ConnKey>) {
         let mut dirty = Vec::new();
-        self.core.take_dirty(&mut dirty);
+        self.rig.core.take_dirty(&mut dirty);
         dirty.extend(closing);
         dirty.retain(|conn| *conn != self.canary);
         for conn in dirty {
-            while let Some(bytes) = self.core.outbound(conn).map(|out| out.take()).filter(|bytes| !bytes.is_empty()) {
+            while let Some(bytes) = self.rig.core.outbound(conn).map(|out| out.take()).filter(|bytes| !bytes.is_empty())
+            {
                 self.sent(&bytes);
-                self.core.drained(self.now, conn);
+                self.rig.core.drained(self.rig.now, conn);
             }
         }
     }
@@ -291,19 +213,13 @@ impl World {
     fn heard(&mut self) -> Result<Vec<Packet>, String> {
         let mut all = Vec::new();
         loop {
-            let bytes = self.core.outbound(self.canary).ok_or("the canary is gone")?.take();
-            if bytes.is_empty() {
+            ensure(!self.rig.core.closing(self.canary), || "the canary is gone".to_owned())?;
+            let packets = self.rig.sent_in_full(self.canary, Version::V5);
+            if packets.is_empty() {
                 return Ok(all);
             }
-            let mut rest = &bytes[..];
-            while !rest.is_empty() {
-                let frame = split(rest, usize::MAX).map_err(|why| format!("sent to the canary: {why}"))?;
-                let frame = frame.ok_or("sent to the canary: half a packet")?;
-                let packet = decode(Some(Version::V5), Sender::Server, frame.first_byte, frame.body(rest));
-                all.push(packet.map_err(|why| format!("sent to the canary: {why}"))?);
-                rest = &rest[frame.total..];
-            }
-            self.core.drained(self.now, self.canary);
+            all.extend(packets);
+            self.rig.core.drained(self.rig.now, self.canary);
         }
     }
 
@@ -316,7 +232,7 @@ impl World {
         self.songs += 1;
         let song = format!("song {}", self.songs);
         let publish = Publish { topic: CANARY.into(), payload: song.clone().into(), ..Publish::default() };
-        ensure(self.core.wants_read(self.canary), || "the canary is not read from".to_owned())?;
+        ensure(self.rig.core.wants_read(self.canary), || "the canary is not read from".to_owned())?;
         self.read(self.canary, &bytes_of(&Packet::Publish(Box::new(publish)), Version::V5))?;
         let heard = self.heard()?;
         let own = |packet: &Packet| matches!(packet, Packet::Publish(p) if p.payload == song.as_bytes());
@@ -331,23 +247,13 @@ impl World {
     /// Other connections are left.
     pub fn close(&mut self, conn: ConnKey) -> Result<(), String> {
         self.step(Input::Closed { conn })?;
-        let left = self.core.connections();
+        let left = self.rig.core.connections();
         ensure(left == 1, || format!("{left} connections where only the canary's is open"))
     }
 }
 
 fn admitted(client: &str) -> Admitted {
-    Admitted {
-        broker: BROKER,
-        client: client.into(),
-        jti: format!("jti-{client}").into(),
-        subject: None,
-        principal: Principal::Token("k".into()),
-        expires: None,
-        acl: Arc::new(Acl::all()),
-        // A limit above the number of connections, so that subscribers are counted but none is refused.
-        settings: Arc::new(Settings { subscribers_per_filter: 1000, ..Settings::default() }),
-        certificate: None,
-        ownership: Default::default(),
-    }
+    // A limit above the number of connections, so that subscribers are counted but none is refused.
+    let settings = Settings { subscribers_per_filter: 1000, ..Settings::default() };
+    Admitted::new(BROKER, client.into(), Principal::Token("k".into()), Arc::new(settings))
 }

@@ -19,6 +19,7 @@ const PURE: &[&str] = &[
     "base/src/topics",
     "base/src/units",
     "broker/src/core",
+    "broker/src/migrate",
     "broker/src/mqtt",
     "broker/src/rare",
     "cluster/metadata/src",

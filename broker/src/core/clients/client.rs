@@ -3,13 +3,12 @@
 use std::collections::BTreeSet;
 use std::mem;
 use std::sync::Arc;
-use std::time::Duration;
 
 use rookery_base::clock::Moment;
 use rookery_base::ids::{BrokerId, ClientId, Epoch, Nonce, SessionId, SessionName};
 use rookery_base::limits::PUBLISH_TIMEOUT;
 use rookery_base::small_map::SmallMap;
-use rookery_shard::worker_api::{KeptSession, Retained};
+use rookery_shard::worker_api::Retained;
 
 use super::answers::{Answer, Counting, Persisting};
 use super::meter::Meter;
@@ -17,7 +16,6 @@ use super::reads::Reads;
 use crate::core::keys::{RouteIndex, RouteSet, TenantIndex};
 use crate::core::tenants::{Matches, of_session, of_will};
 use crate::core::view::Admitted;
-use crate::mqtt::codec::Connect;
 use crate::mqtt::session::{Owed, Session, Settings};
 use crate::rare::Rare;
 
@@ -34,9 +32,6 @@ pub enum Forwarded<'a> {
 pub(super) const PENDING_ANSWERS: usize = 8;
 /// A client remembers only matches with at most this many receivers: each client may keep a different one in memory.
 const RECENT_RECEIVERS: usize = 16;
-/// The shard decides when a session expires, and shard time stands still without a leader. If the shard never answers,
-/// this worker deletes the session this long after its expiry.
-const EXPIRY_GRACE: Duration = Duration::from_secs(30);
 
 /// A session that may outlive its connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +42,7 @@ pub struct Durable {
     pub expiry: u32,
 }
 
-/// A client that was admitted, connected or not.
+/// A client that was admitted.
 #[derive(Debug)]
 pub struct Client {
     pub(super) session: Session,
@@ -79,17 +74,13 @@ pub struct Client {
     has_unawaited: bool,
     /// The routes that those messages took.
     unawaited_routes: RouteSet,
-    /// If the session moved here: how many wills had reached this worker before.
+    /// If the session was resumed: how many wills had reached this worker before.
     wills_before: Option<u64>,
-    /// When a session without a connection is deleted. Boxed, because workers keep such sessions only during an upgrade.
-    parked_until: Option<Box<Moment>>,
     pub(super) meter: Meter,
     /// Whether its next publish waits for room in the log of its ingest.
     pub(super) awaits_log: bool,
     /// The size of the will that its shard has.
     will_bytes: u16,
-    /// Whether the will may wait in the shard after the connection has ended.
-    will_is_delayed: bool,
 }
 
 #[derive(Debug, Default)]
@@ -128,17 +119,15 @@ impl Client {
             has_unawaited: false,
             unawaited_routes: RouteSet::default(),
             wills_before: None,
-            parked_until: None,
             meter: Meter::default(),
             awaits_log: false,
             will_bytes: 0,
-            will_is_delayed: false,
         }
     }
 
     /// The same client, with a will of so many bytes.
-    pub fn with_will(self, bytes: usize, is_delayed: bool) -> Self {
-        Self { will_bytes: u16::try_from(bytes).unwrap_or(u16::MAX), will_is_delayed: is_delayed, ..self }
+    pub fn with_will(self, bytes: usize) -> Self {
+        Self { will_bytes: u16::try_from(bytes).unwrap_or(u16::MAX), ..self }
     }
 
     /// The size of the will that its shard may have.
@@ -146,23 +135,9 @@ impl Client {
         self.will_bytes.into()
     }
 
-    /// Its connection has ended, and so has a will without a delay.
-    pub(super) fn end_prompt_will(&mut self) {
-        if !self.will_is_delayed {
-            self.will_bytes = 0;
-        }
-    }
-
     /// The bytes that the client's session and will take from the broker's memory budget.
     pub fn kept_bytes(&self) -> usize {
         self.durable.map_or(0, |_| of_session(self.id())) + of_will(self.will_bytes())
-    }
-
-    /// This new connection's client takes over the session of `kept`.
-    pub fn resuming(self, kept: Self, connect: &Connect, now: Moment) -> Self {
-        let Self { mut session, filters, recent, unconfirmed, wills_before, counted, reads, .. } = kept;
-        session.reconnect(connect, &self.admitted.settings, now);
-        Self { session, filters, recent, unconfirmed, wills_before, reads, counted, ..self }
     }
 
     /// Its client ID.
@@ -195,14 +170,9 @@ impl Client {
         self.nonce
     }
 
-    /// The epoch of its claim; 0 if the client was never served here.
+    /// The epoch of its claim.
     pub fn epoch(&self) -> Epoch {
         self.epoch
-    }
-
-    /// Notes a later epoch.
-    pub fn raise_epoch(&mut self, epoch: Epoch) {
-        self.epoch = self.epoch.max(epoch);
     }
 
     /// Its session, if it may outlive the connection.
@@ -213,17 +183,6 @@ impl Client {
     /// The name of its session, if its queue is in its shard.
     pub fn session_name(&self) -> Option<SessionName> {
         Some(SessionName { shard: self.session.feed()?.shard(), id: self.durable?.id })
-    }
-
-    /// Whether it has the session `id`.
-    pub fn has_session(&self, id: SessionId) -> bool {
-        self.durable.is_some_and(|durable| durable.id == id)
-    }
-
-    /// Identifies its session in the cluster, if it may outlive the connection.
-    pub fn kept_session(&self) -> Option<KeptSession> {
-        let (broker, client) = (self.broker(), self.id().clone());
-        self.durable.map(|durable| KeptSession { broker, client, session: durable.id })
     }
 
     /// Its protocol state.
@@ -249,16 +208,6 @@ impl Client {
     /// Whether it is subscribed to exactly this filter.
     pub fn has_filter(&self, filter: &str) -> bool {
         self.filters.contains_key(filter)
-    }
-
-    /// Replaces the filters of its subscriptions.
-    pub fn set_filters(&mut self, filters: impl Iterator<Item = Arc<str>>) {
-        self.filters = filters.map(|filter| (filter, ())).collect();
-    }
-
-    /// Removes and returns the filters of its subscriptions.
-    pub fn take_filters(&mut self) -> Vec<Arc<str>> {
-        mem::take(&mut self.filters).keys().cloned().collect()
     }
 
     /// Adds a subscription.
@@ -325,29 +274,14 @@ impl Client {
         self.forwarded.is_some_and(|at| now.since(at) < PUBLISH_TIMEOUT)
     }
 
-    /// The session moves to this worker, which `wills` wills have reached so far.
-    pub fn moves_here(&mut self, wills: u64) {
+    /// The session is resumed at this worker, which `wills` wills have reached so far.
+    pub fn resumes_here(&mut self, wills: u64) {
         self.wills_before = Some(wills);
     }
 
-    /// How many wills had reached this worker when the session moved here, if it did.
+    /// How many wills had reached this worker when the session was resumed, if it was.
     pub fn wills_before(&self) -> Option<u64> {
         self.wills_before
-    }
-
-    /// The connection is gone, and the session is kept for `expiry` seconds. Without `expiry`, only its shard can end
-    /// it.
-    pub fn park(&mut self, now: Moment, expiry: Option<u32>) {
-        self.session.park();
-        self.reads.park(&self.answers.take(), |filter| self.filters.contains_key(filter));
-        self.persisting = None;
-        let expiry = expiry.filter(|expiry| *expiry != u32::MAX);
-        self.parked_until = expiry.map(|expiry| Box::new(now + Duration::from_secs(u64::from(expiry)) + EXPIRY_GRACE));
-    }
-
-    /// Whether this worker must delete the session by itself.
-    pub fn is_expired(&self, now: Moment) -> bool {
-        self.parked_until.as_deref().is_some_and(|until| now >= *until)
     }
 
     /// Whether nothing is read from the client for now.

@@ -8,7 +8,7 @@ use rookery_base::clock::Moment;
 use rookery_base::ids::{BrokerId, ClientId, Nonce, WorkerId};
 use rookery_shard::worker_api::cut;
 
-use super::connection::{Claiming, Conn, Importing, Phase};
+use super::connection::{Claiming, Phase, Resuming};
 use super::{Client, Clients};
 use crate::core::keys::ConnKey;
 use crate::core::view::{Admitted, Applicant, AuthRequest, Passed};
@@ -23,7 +23,7 @@ pub enum Progress {
     Connecting(Version),
     /// The client is served.
     Active,
-    /// There is no socket, or it is being closed.
+    /// The socket is being closed.
     Over,
 }
 
@@ -43,8 +43,8 @@ pub enum Remains {
     Nothing,
     /// A claim that was requested.
     Claim(BrokerId, ClientId, Nonce),
-    /// A session that was on its way here, and the number of bytes that were buffered for the client.
-    Importing(Box<Importing>, usize),
+    /// A session that was being resumed, and the number of bytes that were buffered for the client.
+    Resuming(Box<Resuming>, usize),
     /// A client, and the number of bytes that were buffered for it.
     Client(Box<Client>, usize),
 }
@@ -56,8 +56,8 @@ impl Clients {
         Some(match &conn.phase {
             Phase::Greeting(_) => Progress::Greeting,
             Phase::Active(_) => Progress::Active,
-            Phase::Parked(_) | Phase::Closing => Progress::Over,
-            Phase::Authenticating(_) | Phase::Claiming(_) | Phase::Importing(_) => {
+            Phase::Closing => Progress::Over,
+            Phase::Authenticating(_) | Phase::Claiming(_) | Phase::Resuming(_) => {
                 conn.connect().map_or(Progress::Over, |connect| Progress::Connecting(connect.version))
             }
         })
@@ -98,10 +98,10 @@ impl Clients {
     pub fn applicant(&self, key: ConnKey) -> Option<Applicant> {
         let conn = self.conn(key)?;
         let admitted = match &conn.phase {
-            Phase::Parked(_) | Phase::Closing => return None,
+            Phase::Closing => return None,
             Phase::Greeting(admitted) => admitted.as_deref(),
             Phase::Claiming(claiming) => Some(&claiming.admitted),
-            Phase::Authenticating(_) | Phase::Importing(_) | Phase::Active(_) => conn.client().map(Client::admitted),
+            Phase::Authenticating(_) | Phase::Resuming(_) | Phase::Active(_) => conn.client().map(Client::admitted),
         };
         let client = admitted.map(|it| &*it.client).or(conn.connect().map(|it| it.client_id.as_str()));
         let (broker, client) = (admitted.map(|it| it.broker), cut(client.unwrap_or_default()));
@@ -204,9 +204,9 @@ impl Clients {
         }
     }
 
-    /// The size of the will that this client has on this worker, connected or not.
+    /// The size of the will that this client has on this worker.
     pub fn will_bytes_of(&self, admitted: &Admitted) -> usize {
-        let key = self.serving_or_parked(&(admitted.broker, admitted.client.clone()));
+        let key = self.serving(&(admitted.broker, admitted.client.clone()));
         key.and_then(|key| self.client(key)).map_or(0, Client::will_bytes)
     }
 
@@ -255,7 +255,7 @@ impl Clients {
         Some(version)
     }
 
-    /// The claim is granted: [`Clients::import`] or [`Clients::activate`] comes next.
+    /// The claim is granted: [`Clients::begin_resume`] or [`Clients::activate`] comes next.
     pub fn take_claiming(&mut self, key: ConnKey) -> Option<(Box<Connect>, Admitted)> {
         let conn = self.conn_mut(key)?;
         match mem::replace(&mut conn.phase, Phase::Closing) {
@@ -268,44 +268,30 @@ impl Clients {
     }
 
     /// Waits until the client's session has arrived.
-    pub fn import(&mut self, key: ConnKey, importing: Importing) {
+    pub fn begin_resume(&mut self, key: ConnKey, resuming: Resuming) {
         if let Some(conn) = self.conn_mut(key) {
-            conn.phase = Phase::Importing(Box::new(importing));
+            conn.phase = Phase::Resuming(Box::new(resuming));
         }
     }
 
-    /// As [`Clients::import`], for a session without a connection. Returns its key.
-    pub fn import_parked(&mut self, now: Moment, importing: Importing) -> ConnKey {
-        let key = self.next_key();
-        self.table.insert(Conn::without_socket(key, now, Phase::Importing(Box::new(importing))));
-        key
-    }
-
-    /// The connection's client, while its session is on its way here.
-    pub fn importing(&mut self, key: ConnKey) -> Option<&mut Importing> {
+    /// The connection's client, while its session is being resumed.
+    pub fn resuming(&mut self, key: ConnKey) -> Option<&mut Resuming> {
         match &mut self.conn_mut(key)?.phase {
-            Phase::Importing(importing) => Some(importing),
+            Phase::Resuming(resuming) => Some(resuming),
             _ => None,
         }
     }
 
-    /// The session has arrived, or is lost: [`Clients::activate`] comes next.
-    pub fn take_importing(&mut self, key: ConnKey) -> Option<Importing> {
+    /// The session is ready: [`Clients::activate`] comes next.
+    pub fn take_resuming(&mut self, key: ConnKey) -> Option<Resuming> {
         let conn = self.conn_mut(key)?;
         match mem::replace(&mut conn.phase, Phase::Closing) {
-            Phase::Importing(importing) => Some(*importing),
+            Phase::Resuming(resuming) => Some(*resuming),
             other => {
                 conn.phase = other;
                 None
             }
         }
-    }
-
-    /// Removes a session that [`Clients::import_parked`] added.
-    pub fn remove_importing(&mut self, key: ConnKey) -> Option<Importing> {
-        let importing = self.take_importing(key)?;
-        self.table.remove(key.index as usize);
-        Some(importing)
     }
 
     /// Answers the CONNECT with `connack` and serves the client from now on.
@@ -322,9 +308,6 @@ impl Clients {
     /// is flushed.
     pub fn retire(&mut self, key: ConnKey, flush_first: bool) -> Remains {
         let Some(conn) = self.conn_mut(key) else { return Remains::Nothing };
-        if matches!(conn.phase, Phase::Parked(_)) {
-            return Remains::Nothing;
-        }
         conn.unread = BytesMut::new();
         let buffered = mem::take(&mut conn.accounted);
         let (remains, nonce) = match mem::replace(&mut conn.phase, Phase::Closing) {
@@ -337,11 +320,11 @@ impl Clients {
                 let nonce = client.nonce();
                 (Remains::Client(client, buffered), nonce)
             }
-            Phase::Importing(importing) => {
-                let nonce = importing.client().nonce();
-                (Remains::Importing(importing, buffered), nonce)
+            Phase::Resuming(resuming) => {
+                let nonce = resuming.client().nonce();
+                (Remains::Resuming(resuming, buffered), nonce)
             }
-            Phase::Greeting(_) | Phase::Authenticating(_) | Phase::Parked(_) | Phase::Closing => {
+            Phase::Greeting(_) | Phase::Authenticating(_) | Phase::Closing => {
                 return Remains::Nothing;
             }
         };

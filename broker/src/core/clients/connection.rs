@@ -5,9 +5,8 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use rookery_base::clock::Moment;
-use rookery_base::ids::{BrokerId, ClientId, Nonce};
+use rookery_base::ids::Nonce;
 use rookery_base::limits::USUAL_PACKET_BYTES;
-use rookery_shard::worker_api::Home;
 
 use super::client::{Client, PENDING_ANSWERS};
 use crate::core::keys::{ConnKey, RouteIndex};
@@ -21,7 +20,7 @@ const REPLY_BYTES: usize = 1 << 20;
 /// Largest CONNECT, bytes. Enough for a token (16 KiB), a user name, a client ID and a will with a payload of 64 KiB.
 const MAX_CONNECT: usize = 128 << 10;
 
-/// A connection of this worker, or a session without one.
+/// A connection of this worker.
 #[derive(Debug)]
 pub(super) struct Conn {
     pub key: ConnKey,
@@ -73,12 +72,10 @@ pub(super) enum Phase {
     Authenticating(Box<Connect>),
     /// The claim on the client ID was requested.
     Claiming(Box<Claiming>),
-    /// The claim is granted, and the session is being fetched from its home.
-    Importing(Box<Importing>),
+    /// The claim is granted, and the session is being resumed.
+    Resuming(Box<Resuming>),
     /// The client is served.
     Active(Box<Client>),
-    /// A session without a connection.
-    Parked(Box<Client>),
     /// The last bytes are being flushed.
     Closing,
 }
@@ -93,34 +90,28 @@ pub(super) struct Claiming {
     pub since: Moment,
 }
 
-/// A client whose session is on its way here.
+/// A client whose session is being resumed.
 #[derive(Debug)]
-pub struct Importing {
+pub struct Resuming {
     connect: Box<Connect>,
     client: Box<Client>,
-    home: Option<Home>,
     stage: Stage,
     pub(super) since: Moment,
 }
 
-/// The steps of fetching a session.
+/// The steps of resuming a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// Waits for its subscriptions from its home.
-    Describing,
-    /// It has no home any more. Waits for its subscriptions from its shard.
-    Recalling,
+    /// Waits for its subscriptions from its shard.
+    Loading,
     /// This worker has subscribed, and waits for this many barriers.
-    Advertising(usize),
-    /// Waits for its state from its home.
-    Taking,
+    Announcing(usize),
 }
 
-impl Importing {
-    /// `client` is served once its session has arrived from `home`. Until then, messages for the client are queued.
-    pub fn new(connect: Box<Connect>, client: Box<Client>, home: Option<Home>, now: Moment) -> Self {
-        let stage = if home.is_some() { Stage::Describing } else { Stage::Recalling };
-        Self { connect, client, home, stage, since: now }
+impl Resuming {
+    /// `client` is served once its session has arrived from its shard.
+    pub fn new(connect: Box<Connect>, client: Box<Client>, now: Moment) -> Self {
+        Self { connect, client, stage: Stage::Loading, since: now }
     }
 
     /// The client.
@@ -133,16 +124,6 @@ impl Importing {
         &mut self.client
     }
 
-    /// The owner of the session.
-    pub fn owner(&self) -> (BrokerId, ClientId) {
-        (self.client.broker(), self.client.id().clone())
-    }
-
-    /// The session's home.
-    pub fn home(&self) -> Option<Home> {
-        self.home
-    }
-
     /// The current step.
     pub fn stage(&self) -> Stage {
         self.stage
@@ -151,11 +132,6 @@ impl Importing {
     /// Begins a step.
     pub fn begin(&mut self, stage: Stage) {
         self.stage = stage;
-    }
-
-    /// The home does not have the session any more.
-    pub fn forget_home(&mut self) {
-        (self.home, self.stage) = (None, Stage::Recalling);
     }
 
     /// The CONNECT, and the client.
@@ -195,27 +171,21 @@ impl Conn {
         }
     }
 
-    /// An entry without a socket.
-    pub fn without_socket(key: ConnKey, now: Moment, phase: Phase) -> Self {
-        let nowhere = SocketAddr::from(([0, 0, 0, 0], 0));
-        Self { phase, ..Self::new(key, now, nowhere, None, Transport::Tcp) }
-    }
-
     /// The CONNECT that waits for its CONNACK.
     pub fn connect(&self) -> Option<&Connect> {
         match &self.phase {
             Phase::Authenticating(connect) => Some(connect),
             Phase::Claiming(claiming) => Some(&claiming.connect),
-            Phase::Importing(importing) => Some(&importing.connect),
-            Phase::Greeting(_) | Phase::Active(_) | Phase::Parked(_) | Phase::Closing => None,
+            Phase::Resuming(resuming) => Some(&resuming.connect),
+            Phase::Greeting(_) | Phase::Active(_) | Phase::Closing => None,
         }
     }
 
-    /// The client whose session is here or on its way, connected or not.
+    /// The client, once its claim is granted.
     pub fn client(&self) -> Option<&Client> {
         match &self.phase {
-            Phase::Active(client) | Phase::Parked(client) => Some(client),
-            Phase::Importing(importing) => Some(&importing.client),
+            Phase::Active(client) => Some(client),
+            Phase::Resuming(resuming) => Some(&resuming.client),
             Phase::Greeting(_) | Phase::Authenticating(_) | Phase::Claiming(_) | Phase::Closing => None,
         }
     }
@@ -236,9 +206,7 @@ impl Conn {
                 let waits = self.blocked_on.is_some() || client.waits();
                 serving && !waits && client.pending_answers() < PENDING_ANSWERS
             }
-            Phase::Authenticating(_) | Phase::Claiming(_) | Phase::Importing(_) | Phase::Parked(_) | Phase::Closing => {
-                false
-            }
+            Phase::Authenticating(_) | Phase::Claiming(_) | Phase::Resuming(_) | Phase::Closing => false,
         }
     }
 

@@ -98,14 +98,14 @@ fn overdue(conn: &Conn, now: Moment, wall: UnixMillis, serving: bool) -> Option<
             let late = now.since(claiming.since) >= limit + CLAIM_GRACE;
             return late.then_some(Ending::with(ReasonCode::SERVER_UNAVAILABLE, "the cluster did not answer in time"));
         }
-        Phase::Importing(importing) => {
-            let late = now.since(importing.since) >= CLAIM_TIMEOUT + CLAIM_GRACE;
+        Phase::Resuming(resuming) => {
+            let late = now.since(resuming.since) >= CLAIM_TIMEOUT + CLAIM_GRACE;
             return late.then_some(Ending::with(
                 ReasonCode::SERVER_UNAVAILABLE,
                 "the session could not be fetched from another node in time",
             ));
         }
-        Phase::Parked(_) | Phase::Closing => return None,
+        Phase::Closing => return None,
         Phase::Active(client) => client,
     };
     if client.admitted().expires.is_some_and(|at| at <= wall) {

@@ -28,8 +28,8 @@ impl Clients {
             Phase::Active(client) => (Some(client.broker()), client.topic_bytes()),
             Phase::Greeting(_) | Phase::Authenticating(_) => (None, 0),
             Phase::Claiming(claiming) => (Some(claiming.admitted.broker), 0),
-            Phase::Importing(importing) => (Some(importing.client().broker()), 0),
-            Phase::Parked(_) | Phase::Closing => return None,
+            Phase::Resuming(resuming) => (Some(resuming.client().broker()), 0),
+            Phase::Closing => return None,
         };
         Some(Holding { broker, bytes: conn.unread.capacity() + topics + conn.connect().map_or(0, bytes_of) })
     }

@@ -1,4 +1,4 @@
-//! Owns the clients of a worker: its connections, from the socket to the last byte, and sessions without a connection.
+//! Owns the clients of a worker: its connections, from the socket to the last byte.
 //! A connection's phase is private: each method returns a client only in phases in which the caller may use it. PURE.
 
 mod answers;
@@ -10,7 +10,6 @@ mod holding;
 mod ingest;
 mod meter;
 mod output;
-mod parked;
 mod reads;
 mod search;
 mod table;
@@ -22,13 +21,13 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use rookery_base::clock::Moment;
-use rookery_base::ids::{BrokerId, ClientId, Epoch, Nonce, SessionId};
+use rookery_base::ids::{BrokerId, ClientId, Nonce};
 
 pub use self::answers::{Answer, Counting, Persisting};
 pub use self::client::{Client, Durable, Forwarded};
 pub use self::connecting::{Credentials, Progress, Remains};
 use self::connection::{Conn, Phase};
-pub use self::connection::{Importing, Stage};
+pub use self::connection::{Resuming, Stage};
 pub use self::deadlines::Watch;
 pub use self::holding::Holding;
 pub use self::output::Skipped;
@@ -44,14 +43,9 @@ pub struct Clients {
     generation: u32,
     /// Keys of the connections over which clients are served.
     served: BTreeMap<(BrokerId, ClientId), ConnKey>,
-    /// Keys of the sessions without a connection.
-    parked: BTreeMap<(BrokerId, ClientId), ConnKey>,
     /// Connections that wait for a claim, hold one, or have yet to release it.
     claims: BTreeMap<Nonce, ConnKey>,
     next_nonce: u64,
-    /// New keys of sessions, by old key. Only for sessions with publishes that are not accepted yet: acceptances name
-    /// the old key.
-    successors: BTreeMap<ConnKey, ConnKey>,
     /// Connections that have new output, or are to be closed. Without duplicates.
     dirty: Vec<ConnKey>,
     /// Connections from which packets may be read again, beginning with those that have arrived already.
@@ -113,14 +107,9 @@ impl Clients {
         self.table.get_mut(key.index as usize).filter(|conn| conn.key == key)
     }
 
-    /// How many connections and sessions there are.
+    /// How many connections there are.
     pub fn len(&self) -> usize {
         self.table.len()
-    }
-
-    /// How many sessions are kept without a connection.
-    pub fn parked(&self) -> usize {
-        self.parked.len()
     }
 
     /// How many connections wait for a claim, hold one, or have yet to release it.
@@ -150,25 +139,16 @@ impl Clients {
         }
     }
 
-    /// The client of this key, connected or not, including one whose session is being fetched.
+    /// The client of this key, including one whose session is being resumed.
     pub fn client(&self, key: ConnKey) -> Option<&Client> {
         self.conn(key)?.client()
     }
 
-    /// The client whose publishes wait under this key, connected or not. The key must be current, see
-    /// [`Clients::successor`].
-    pub fn publisher(&mut self, key: ConnKey) -> Option<&mut Client> {
-        match &mut self.conn_mut(key)?.phase {
-            Phase::Active(client) | Phase::Parked(client) => Some(client),
-            _ => None,
-        }
-    }
-
-    /// The client of this key, if subscriptions may be added: a served client, or one whose session is being fetched.
+    /// The client of this key, if subscriptions may be added: a served client, or one whose session is being resumed.
     pub fn subscriber(&mut self, key: ConnKey) -> Option<&mut Client> {
         match &mut self.conn_mut(key)?.phase {
             Phase::Active(client) => Some(client),
-            Phase::Importing(importing) => Some(importing.client_mut()),
+            Phase::Resuming(resuming) => Some(resuming.client_mut()),
             _ => None,
         }
     }
@@ -176,7 +156,7 @@ impl Clients {
     /// The clients with retained messages that must be sent again, see [`Client::unconfirmed`].
     pub fn lacking_confirmations(&mut self) -> Vec<ConnKey> {
         let lacks = |conn: &mut Conn| match &mut conn.phase {
-            Phase::Active(client) | Phase::Parked(client) => client.lacks_confirmations(),
+            Phase::Active(client) => client.lacks_confirmations(),
             _ => false,
         };
         let mut keys = Vec::new();
@@ -191,41 +171,17 @@ impl Clients {
 
     /// The connections that end when the node stops serving. `greeting`: including those that have sent no CONNECT.
     pub fn to_end(&self, greeting: bool) -> Vec<ConnKey> {
-        let ends = |conn: &Conn| match conn.phase {
-            Phase::Parked(_) => false,
-            Phase::Greeting(_) => greeting,
-            _ => true,
-        };
+        let ends = |conn: &Conn| greeting || !matches!(conn.phase, Phase::Greeting(_));
         self.table.iter().filter(|(_, conn)| ends(conn)).map(|(_, conn)| conn.key).collect()
     }
 
-    /// The authentication results of all served clients, and of those whose session is on its way here.
+    /// The authentication results of all served clients, and of those whose session is being resumed.
     pub fn admitted(&self) -> impl Iterator<Item = (ConnKey, &Admitted)> {
         self.table.iter().filter_map(|(_, conn)| match &conn.phase {
             Phase::Active(client) => Some((conn.key, client.admitted())),
-            Phase::Importing(importing) => Some((conn.key, importing.client().admitted())),
+            Phase::Resuming(resuming) => Some((conn.key, resuming.client().admitted())),
             _ => None,
         })
-    }
-
-    /// Whether a client with this session is served here under a claim of `epoch` or a later one. Searches the whole
-    /// table, because only requests with outdated knowledge lead here.
-    pub fn serves_session(&self, client: &ClientId, session: SessionId, epoch: Epoch) -> bool {
-        self.table.iter().any(|(_, conn)| match &conn.phase {
-            Phase::Active(it) => it.id() == client && it.has_session(session) && it.epoch() >= epoch,
-            _ => false,
-        })
-    }
-
-    /// The client that is served in this slot of the table, for iterating in parts.
-    pub fn served_in(&self, slot: usize) -> Option<(ConnKey, &Client)> {
-        let conn = self.table.get(slot)?;
-        self.served(conn.key).map(|client| (conn.key, client))
-    }
-
-    /// How many slots the table has.
-    pub fn slots(&self) -> usize {
-        self.table.capacity()
     }
 
     /// Gives new settings to the tenant's clients.
@@ -233,8 +189,8 @@ impl Clients {
         self.table.unmark_all();
         self.table.for_each_busy(|conn| {
             let admitted = match &mut conn.phase {
-                Phase::Active(client) | Phase::Parked(client) => &mut client.admitted,
-                Phase::Importing(importing) => &mut importing.client_mut().admitted,
+                Phase::Active(client) => &mut client.admitted,
+                Phase::Resuming(resuming) => &mut resuming.client_mut().admitted,
                 Phase::Claiming(claiming) => &mut claiming.admitted,
                 Phase::Greeting(_) | Phase::Authenticating(_) | Phase::Closing => return,
             };
@@ -358,11 +314,6 @@ impl Clients {
     /// Whether the connection is one of them.
     pub fn is_ending(&self, key: ConnKey) -> bool {
         self.ending.contains(&key)
-    }
-
-    /// Whether any connections are being ended together.
-    pub fn are_ending(&self) -> bool {
-        !self.ending.is_empty()
     }
 
     /// Takes the connections that have new output, or are to be closed.

@@ -61,9 +61,9 @@ impl Clients {
         let Some(conn) = self.conn_mut(to.conn) else { return Err(Skipped::Gone) };
         let retain = message.retain && to.retain_as_published;
         let is_queued = message.qos.min(to.qos) != QoS::AtMostOnce && message.share.is_none();
-        let parked = match &mut conn.phase {
+        let client = match &mut conn.phase {
             Phase::Active(client) if is_queued && client.session.feed().is_some() => return Err(Skipped::Fed),
-            Phase::Importing(it) if is_queued && it.client().session.feed().is_some() => return Err(Skipped::Fed),
+            Phase::Resuming(it) if is_queued && it.client().session.feed().is_some() => return Err(Skipped::Fed),
             Phase::Active(client) if client.admitted().acl.hides(message.topic) => return Err(Skipped::Forbidden),
             Phase::Active(client) => {
                 if limited && !conn.out.is_empty() {
@@ -79,17 +79,16 @@ impl Clients {
                 }
                 return Ok(outcome);
             }
-            Phase::Parked(client) => &mut **client,
-            Phase::Importing(importing) => importing.client_mut(),
+            Phase::Resuming(resuming) => resuming.client_mut(),
             _ => return Err(Skipped::Gone),
         };
-        if parked.admitted().acl.hides(message.topic) {
+        if client.admitted().acl.hides(message.topic) {
             return Err(Skipped::Forbidden);
         }
         if limited {
             return Err(Skipped::MemoryLimit);
         }
-        Ok(parked.session.deliver_parked(now, message, to.qos, retain, &to.ids))
+        Ok(client.session.deliver_before_connack(now, message, to.qos, retain, &to.ids))
     }
 
     /// Whether a client could get a message of `bytes` bytes now, and whether it is connected. `limited`: the message
@@ -99,8 +98,7 @@ impl Clients {
         match &conn.phase {
             Phase::Active(_) if limited && !conn.out.is_empty() => (Capacity::None, true),
             Phase::Active(client) => (client.session.capacity(&conn.out, qos, bytes), true),
-            Phase::Parked(client) => (client.session.capacity_parked(qos, bytes), false),
-            Phase::Importing(importing) => (importing.client().session.capacity_parked(qos, bytes), false),
+            Phase::Resuming(resuming) => (resuming.client().session.capacity_before_connack(qos, bytes), false),
             _ => (Capacity::None, false),
         }
     }
@@ -176,15 +174,8 @@ impl Clients {
     /// Writes the acknowledgements that are due, in order.
     pub fn send_due_acks(&mut self, key: ConnKey) {
         let Some(conn) = self.conn_mut(key) else { return };
-        let session = match &mut conn.phase {
-            Phase::Active(client) => &mut client.session,
-            // The client is not connected. If it repeats a QoS 2 publish later, that gets a PUBREC.
-            Phase::Parked(client) => {
-                while client.session.acks.pop_due().is_some() {}
-                return;
-            }
-            _ => return,
-        };
+        let Phase::Active(client) = &mut conn.phase else { return };
+        let session = &mut client.session;
         let (version, paused) = (session.version, session.paused());
         let mut any = false;
         while let Some((packet_id, qos, reason)) = session.acks.pop_due() {
@@ -200,8 +191,6 @@ impl Clients {
             conn.out.write(|to| acknowledgement(to, version, PUBCOMP, packet_id, reason));
             any = true;
         }
-        // Also if nothing was written, because publishes of an earlier connection count towards the client's Receive
-        // Maximum, too.
         let resumes = paused && !session.paused();
         if any {
             self.mark_dirty(key);

@@ -39,21 +39,6 @@ pub struct Reads {
 }
 
 impl Reads {
-    /// The connection is gone, but the session remains. The next connection gets the missing messages, also those for
-    /// SUBSCRIBEs without an answer.
-    pub(super) fn park(&mut self, unanswered: &[Answer], is_subscribed: impl Fn(&str) -> bool) {
-        let asked = unanswered.iter().flat_map(|answer| &answer.reads).map(|(_, filter)| filter);
-        for filter in asked.filter(|filter| is_subscribed(filter)) {
-            self.begin(filter, 0);
-        }
-        self.seen = Rare::default();
-        self.next
-            .existing()
-            .into_iter()
-            .flatten()
-            .for_each(|read| (read.asked, read.restarted, read.seen_before) = (false, false, 0));
-    }
-
     fn begin(&mut self, filter: &Arc<str>, seen_before: usize) {
         let next = self.next.made();
         let read = Read { filter: filter.clone(), after: None, asked: false, restarted: false, seen_before };

@@ -7,7 +7,6 @@ use std::ops::Bound;
 use rookery_base::clock::Moment;
 use rookery_shard::worker_api::{CLIENTS_PER_PAGE, ClientKey, ClientsWanted, Seek};
 
-use super::connection::Phase;
 use super::{Client, Clients};
 use crate::core::keys::ConnKey;
 use crate::core::view::Transport;
@@ -16,16 +15,14 @@ use crate::core::view::Transport;
 /// of a broker.
 const STEPS: usize = 2 * CLIENTS_PER_PAGE;
 
-/// The connection of a client, or its entry without one.
+/// The connection of a client.
 #[derive(Clone, Copy, Debug)]
 pub struct Line {
-    /// Whether it is connected.
-    pub connected: bool,
     /// Its address.
     pub from: SocketAddr,
     /// How it is connected.
     pub transport: Transport,
-    /// When the connection began, or since when the session is kept.
+    /// When the connection began.
     pub since: Moment,
 }
 
@@ -33,11 +30,6 @@ impl Clients {
     /// The connection over which the client is served.
     pub fn serving(&self, client: &ClientKey) -> Option<ConnKey> {
         self.served.get(client).copied()
-    }
-
-    /// The client's connection. If the client is offline, its parked session.
-    pub fn serving_or_parked(&self, client: &ClientKey) -> Option<ConnKey> {
-        self.served.get(client).or_else(|| self.parked.get(client)).copied()
     }
 
     /// The client is not served over the connection `key` any more.
@@ -53,16 +45,10 @@ impl Clients {
         find(&self.served, wanted)
     }
 
-    /// The same for sessions without a connection.
-    pub fn find_parked(&self, wanted: &ClientsWanted) -> (Vec<ConnKey>, Option<ClientKey>) {
-        find(&self.parked, wanted)
-    }
-
     /// The connection `key`; `None` if it is gone.
     pub fn line(&self, key: ConnKey) -> Option<Line> {
         let conn = self.conn(key)?;
-        let connected = !matches!(conn.phase, Phase::Parked(_));
-        Some(Line { connected, from: conn.from, transport: conn.transport, since: conn.opened })
+        Some(Line { from: conn.from, transport: conn.transport, since: conn.opened })
     }
 }
 

@@ -51,10 +51,6 @@ impl Table {
         self.slots.len()
     }
 
-    pub fn capacity(&self) -> usize {
-        self.slots.capacity()
-    }
-
     /// The slot that [`Table::insert`] takes next.
     pub fn vacant_key(&self) -> usize {
         self.slots.vacant_key()

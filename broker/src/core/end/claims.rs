@@ -112,10 +112,8 @@ impl Core {
         self.held_claims.next = self.held_claims.next.wrapping_add(1);
         let (broker, number) = (owner.0, self.held_claims.next);
         let mut waiting = if awaits_all { self.routes.await_all_everywhere(broker, Waiter::Claim(number)) } else { 0 };
-        // A shard leader of 0.1.0 would take so long a wait for a holder that does not let go (R4).
-        let waits_long = waiting > 0 && self.feeds.are_on();
         let delivering =
-            if waits_long { self.routes.await_all_on(routes, broker, Waiter::Delivered(number)) } else { 0 };
+            if waiting > 0 { self.routes.await_all_on(routes, broker, Waiter::Delivered(number)) } else { 0 };
         if self.held.has_of(&owner) {
             waiting += 1;
             self.held.hold_claim(owner, number);

@@ -72,7 +72,7 @@ impl Core {
             self.traces.are_on() || self.samplers.are_on(),
         );
         // The client may have another connection by now.
-        origin.session = self.clients.serving_or_parked(&(held.broker, held.client.clone()));
+        origin.session = self.clients.serving(&(held.broker, held.client.clone()));
         origin.time = held.time;
         if let Author::Client { conn, ack: Some(ack) } = held.author {
             origin.packet_id = self.clients.served(conn).and_then(|client| client.session().acks.packet_id(ack));
@@ -97,14 +97,13 @@ impl Core {
         };
         match held.author {
             Author::Client { conn, ack: Some(ack) } => {
-                let key = self.clients.successor(conn);
-                if let Some(client) = self.clients.publisher(key) {
+                if let Some(client) = self.clients.active(conn) {
                     client.session_mut().settle(ack, reason, waiting + logs, now);
                     if let Some((needed, retained)) = published.confirmations {
                         client.need_confirmations(ack, needed, retained);
                     }
                 }
-                self.clients.send_due_acks(key);
+                self.clients.send_due_acks(conn);
             }
             Author::Program { ticket } => {
                 out.extend(self.held.await_acceptance(now, ticket, (reason, publish.qos), waiting, published.needed()));

@@ -53,7 +53,7 @@ impl Core {
     pub(super) fn check_shards(&self, now: Moment, origin: &Origin, plan: &Plan) -> Result<(), Obstacle> {
         let tenant = &self.tenants[origin.tenant];
         let route_of = |group| {
-            let shard = self.feeds.shard_of(tenant.broker(), &tenant.group_at(group)?.filter)?;
+            let shard = self.feeds.shard_of(tenant.broker(), &tenant.group_at(group)?.filter);
             self.routes.find(Holder::Shard(shard)).filter(|route| self.feeds.unknown_shards().contains(route))
         };
         // A member must not get the message directly if the subscription has a queue.

@@ -96,8 +96,7 @@ impl Core {
         Some(match source {
             Source::Client(conn) => Waiter::Publisher { conn, ack: self.next_ack(now, conn, forwarded) },
             Source::Held { conn, ack } => {
-                let key = self.clients.successor(conn);
-                if let Some((how, client)) = forwarded.zip(self.clients.publisher(key)) {
+                if let Some((how, client)) = forwarded.zip(self.clients.active(conn)) {
                     client.forwarded(now, how);
                 }
                 Waiter::Publisher { conn, ack }
@@ -146,14 +145,6 @@ impl Core {
                     self.held.accepted(ticket, confirmed);
                     continue;
                 }
-                Waiter::Drain(ticket) => {
-                    self.drained.push(ticket);
-                    continue;
-                }
-                Waiter::Switch(ticket) => {
-                    self.drained.extend(self.switch.accepted(ticket));
-                    continue;
-                }
                 Waiter::Claim(number) => {
                     self.held_claims.accepted(number);
                     continue;
@@ -171,13 +162,12 @@ impl Core {
                     continue;
                 }
             };
-            let key = self.clients.successor(conn);
             // The client may be gone, and its session with it.
-            let Some(client) = self.clients.publisher(key) else { continue };
+            let Some(client) = self.clients.active(conn) else { continue };
             client.session_mut().acks.accepted(ack, confirmed);
             // Waiters of one publisher are mostly adjacent, so its acknowledgements are sent together.
-            if let Some(before) = last.replace(key)
-                && before != key
+            if let Some(before) = last.replace(conn)
+                && before != conn
             {
                 self.clients.send_due_acks(before);
             }

@@ -189,9 +189,6 @@ impl Core {
         matches: Arc<Matches>,
         message: &Message<'_>,
     ) -> Result<Plan, Obstacle> {
-        if self.switch.is_on() && message.qos != QoS::AtMostOnce {
-            return Err(Obstacle::Wait(Blocked::Shards));
-        }
         let members = self.choose_members(now, origin.tenant, &matches.groups, origin.selection);
         let shards = self.shards_for(&matches, message.qos);
         let all = matches.routes.len();

@@ -73,7 +73,7 @@ impl Core {
             if replica_routes.routes.iter().any(|&route| self.routes.is_stuck(route, now)) {
                 return;
             }
-            let Some(client) = self.clients.publisher(key) else { continue };
+            let Some(client) = self.clients.active(key) else { continue };
             let (tenant, due) = (client.tenant(), client.unconfirmed());
             for (ack, retained) in due {
                 // The next tick asks again.
@@ -89,7 +89,7 @@ impl Core {
                     // The message was deleted, and its tombstone is not needed any more.
                     None => (0, 0),
                 };
-                if let Some(client) = self.clients.publisher(key) {
+                if let Some(client) = self.clients.active(key) {
                     client.session_mut().acks.wait_again(ack, waiting, needed);
                 }
             }

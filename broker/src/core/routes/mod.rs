@@ -31,7 +31,7 @@ pub enum Blocked {
     Route(RouteIndex),
     /// Its time could be older than that of an acknowledged retained message (R15).
     Store,
-    /// The filters of a shard are not known yet, or the cluster is switching to queues in shards.
+    /// The filters of a shard are not known yet.
     Shards,
 }
 

@@ -47,10 +47,6 @@ pub enum Waiter {
     Will(u32),
     /// The client events that this worker published, by the number of their batch in `Events`.
     Events(u32),
-    /// A drain before a session moves, by the ticket of `Input::Drain`.
-    Drain(u64),
-    /// The drain before the switch to queues in shards, by the ticket of `Input::Hold`.
-    Switch(u64),
     /// A claim that is released afterwards, by its number in `HeldClaims`.
     Claim(u32),
     /// The same, for a shard that has publishes of its connection.

@@ -3,7 +3,7 @@
 use rookery_base::clock::Moment;
 use rookery_base::topics::ShareStrategy;
 
-use super::{ConnKey, Core, DropReason, Offer, Selection};
+use super::{Core, DropReason, Offer, Selection};
 use crate::core::Dropped;
 use crate::core::clients::Client;
 use crate::core::dropped::Missed;
@@ -11,7 +11,7 @@ use crate::core::keys::TenantIndex;
 use crate::mqtt::session::Undelivered;
 
 impl Core {
-    /// A session has ended and left all its groups. Other members get its unacknowledged messages.
+    /// A connection has ended and left all its groups. Other members get its unacknowledged messages.
     pub(in crate::core) fn redeliver_all(&mut self, mut client: Box<Client>) {
         let (tenant, strategy) = (client.tenant(), client.settings().shared_strategy);
         let session = client.session_mut();
@@ -19,26 +19,6 @@ impl Core {
         let all = session.shares();
         let left = session.take_shared(&all);
         self.redeliver(tenant, strategy, left);
-    }
-
-    /// The session of `key` has lost its connection. Other members, if there are any, get its unacknowledged messages
-    /// at once.
-    pub(in crate::core) fn redeliver_parked(&mut self, key: ConnKey) {
-        let Some(client) = self.clients.publisher(key).filter(|_| !self.switch.is_on()) else { return };
-        let (tenant, strategy, mut shares) =
-            (client.tenant(), client.settings().shared_strategy, client.session().shares());
-        shares.retain(|share| self.has_others(tenant, share));
-        let Some(client) = self.clients.publisher(key) else { return };
-        let left = client.session_mut().take_shared(&shares);
-        self.redeliver(tenant, strategy, left);
-    }
-
-    /// Whether the group has members elsewhere, or connected members here.
-    fn has_others(&self, tenant: TenantIndex, share: &str) -> bool {
-        let tenant = &self.tenants[tenant];
-        let Some(group) = tenant.find_group(share).and_then(|group| tenant.group_at(group)) else { return false };
-        let connected = |key: ConnKey| !self.clients.is_ending(key) && self.clients.served(key).is_some();
-        group.routes().next().is_some() || group.members(true).any(|(key, _)| connected(key))
     }
 
     /// Gives each message to another member, or keeps it until a member can take it.
@@ -59,10 +39,6 @@ impl Core {
 
     /// Offers the message to the members; `false` if it has to wait.
     fn offer_again(&mut self, now: Moment, tenant: TenantIndex, strategy: ShareStrategy, left: &Undelivered) -> bool {
-        // The member could be one whose queue has moved to its shard already.
-        if self.switch.is_on() {
-            return false;
-        }
         let Some(mut message) = left.message(now) else {
             self.drop_message(tenant, DropReason::Subscriber(Dropped::Expired), Missed::BySome, &left.without_expiry());
             return true;
@@ -70,9 +46,6 @@ impl Core {
         let selection = Selection::again(strategy, &message);
         match self.offer(now, tenant, &left.share, selection, &mut message) {
             Offer::Crowded => return false,
-            // The sessions of members whose connections end in the same step may remain, and can take the message
-            // afterwards.
-            Offer::Nobody if self.clients.are_ending() => return false,
             Offer::Taken | Offer::Sent(_) => self.stats.publishes_redelivered += 1,
             Offer::Nobody => self.drop_message(tenant, DropReason::NoShareMember, Missed::BySome, &message),
         }

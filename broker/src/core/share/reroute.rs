@@ -79,15 +79,14 @@ impl Core {
                 }
                 _ => continue,
             };
-            let key = self.clients.successor(conn);
-            let Some(client) = self.clients.publisher(key) else { continue };
+            let Some(client) = self.clients.active(conn) else { continue };
             if unaccepted.sent && client.session_mut().doubt(ack) {
-                self.release_if_refused(key, ack);
+                self.release_if_refused(conn, ack);
                 continue;
             }
             for &route in taken_by {
                 if self.routes.await_unsent(route, unaccepted.broker, waiter)
-                    && let Some(client) = self.clients.publisher(key)
+                    && let Some(client) = self.clients.active(conn)
                 {
                     client.session_mut().acks.wait_more(ack);
                 }

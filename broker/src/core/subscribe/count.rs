@@ -62,25 +62,18 @@ impl Core {
         self.clients.resume(key);
     }
 
-    /// The connection ends, but the session is kept. A SUBSCRIBE that waits for counts is dropped.
-    pub(in crate::core) fn stop_counting(&mut self, client: &mut Client) {
-        if let Some(counting) = client.take_counting() {
-            uncount_unsubscribed(&mut self.tenants, client, &counting);
-        }
-    }
-
-    /// A session has ended: takes its client out of all counts.
+    /// A connection has ended: takes its client out of all counts.
     pub(super) fn uncount_all(&mut self, client: &Client) {
         for filter in client.counted_for() {
             self.tenants.give_subscriber(client.broker(), filter.clone());
         }
     }
 
-    /// Counts a subscription of a session that moves here. The limit does not apply, because the subscription was
+    /// Counts a subscription of a session that is resumed. The limit does not apply, because the subscription was
     /// granted before.
-    pub(in crate::core) fn count_moved(&mut self, key: ConnKey, filter: &Arc<str>) {
-        let Some(importing) = self.clients.importing(key) else { return };
-        let client = importing.client_mut();
+    pub(in crate::core) fn count_resumed(&mut self, key: ConnKey, filter: &Arc<str>) {
+        let Some(resuming) = self.clients.resuming(key) else { return };
+        let client = resuming.client_mut();
         if client.is_uncounted(filter) {
             client.count_for(filter.clone());
             self.tenants.take_subscriber(client.broker(), filter.clone(), 0);

@@ -73,11 +73,7 @@ impl Core {
                         self.tenants.drop_idle(tenant);
                     }
                 }
-                InterestChange::Clear { holder } => self.clear_interest(*holder),
-                InterestChange::Replace { holder } => {
-                    let route = self.routes.to(*holder);
-                    self.tenants.clear_route(route);
-                }
+                InterestChange::Clear { holder } | InterestChange::Replace { holder } => self.clear_interest(*holder),
             }
         }
     }
@@ -85,20 +81,12 @@ impl Core {
     /// Removes the filters of `holder` that are kept as text.
     pub(in crate::core) fn clear_interest(&mut self, holder: Holder) {
         let route = self.routes.to(holder);
-        let had_events = self.tenants.clear_route(route);
-        if !self.feeds.are_on() {
-            self.events.pause(self.clock, had_events);
-        }
+        self.tenants.clear_route(route);
     }
 
-    /// Clients may publish once this worker knows the interest of all live nodes, and the node is the home of all
-    /// sessions that it must take over.
-    pub(in crate::core) fn on_interest_complete(&mut self, complete: bool, awaits_homes: bool) {
-        self.interest_known |= complete;
-        self.awaits_homes = awaits_homes;
-        if self.interest_known && !awaits_homes {
-            self.interest_complete = true;
-            self.clients.resume_all();
-        }
+    /// This worker knows the interest of all live nodes, so clients may publish.
+    pub(in crate::core) fn on_interest_complete(&mut self) {
+        self.interest_complete = true;
+        self.clients.resume_all();
     }
 }

@@ -30,9 +30,7 @@ pub struct Figures {
     pub counts: Counts,
     /// Connections.
     pub connected: u64,
-    /// Sessions without a connection.
-    pub kept: u64,
-    /// Subscriptions of connections and sessions.
+    /// Subscriptions of connections.
     pub subscriptions: u64,
 }
 
@@ -50,7 +48,6 @@ impl Figures {
             *counts.dropped.entry(*reason).or_default() += n;
         }
         self.connected += other.connected;
-        self.kept += other.kept;
         self.subscriptions += other.subscriptions;
         self
     }

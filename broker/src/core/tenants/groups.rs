@@ -172,15 +172,6 @@ impl Groups {
         self.table.get_mut(group as usize).is_some_and(|group| group.members.remove(&conn).is_some())
     }
 
-    /// Changes a member's key from `old` to `new`.
-    pub fn rename(&mut self, group: GroupId, old: ConnKey, new: ConnKey) {
-        if let Some(group) = self.table.get_mut(group as usize)
-            && let Some(member) = group.members.remove(&old)
-        {
-            group.members.insert(new, member);
-        }
-    }
-
     /// Notes that there are members at `route`.
     pub fn add_route(&mut self, group: GroupId, route: RouteIndex) {
         match self.table.get_mut(group as usize) {

@@ -134,17 +134,13 @@ impl Tenants {
         self.table.iter()
     }
 
-    /// Removes all interest of the worker or node at the end of `route`. Returns the brokers whose client events it wanted.
-    pub fn clear_route(&mut self, route: RouteIndex) -> Vec<BrokerId> {
-        let mut wanted_events = Vec::new();
+    /// Removes all interest of the worker or node at the end of `route`.
+    pub fn clear_route(&mut self, route: RouteIndex) {
         let all: Vec<TenantIndex> = self.table.iter().map(|(index, _)| index).collect();
         for tenant in all {
-            if self.table[tenant].clear_route(route) {
-                wanted_events.push(self.table[tenant].broker());
-            }
+            self.table[tenant].clear_route(route);
             self.drop_idle(tenant);
         }
-        wanted_events
     }
 
     /// The tenant's figures on this worker.

@@ -16,7 +16,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// A further bit, for sessions that move: the client has yet to get retained messages for the subscription.
+    /// A further bit, for the session's shard: the client has yet to get retained messages for the subscription.
     pub const UNREAD: u64 = 1 << 4;
 
     /// The form for the session's shard: QoS, No Local, Retain As Published, and from bit 8 on the identifier.

@@ -24,7 +24,6 @@ use super::{Counts, GroupId, Matches, Options, Receiver};
 use crate::core::keys::{ConnKey, RouteIndex, TO_FANOUT, TO_FULL_QUEUES, TO_SHARD};
 use crate::mqtt::codec::QoS;
 use crate::mqtt::session::Settings;
-use crate::mqtt::session::allow::{EVENTS, is_below};
 
 /// The first level of the topics that report dropped messages.
 pub const DROPPED: &str = "$dropped";
@@ -70,8 +69,6 @@ pub struct Tenant {
     /// Whether the index has a filter below [`DROPPED`].
     wants_dropped: bool,
     connections: u32,
-    /// Sessions that are kept here without a connection.
-    parked: u32,
     /// Subscriptions of connections and sessions.
     subscriptions: u64,
     /// Those among them whose filter begins with [`SYS`].
@@ -103,7 +100,6 @@ impl Tenant {
             generation: 0,
             wants_dropped: false,
             connections: 0,
-            parked: 0,
             subscriptions: 0,
             to_figures: 0,
             delivered: Delivered::default(),
@@ -124,7 +120,7 @@ impl Tenant {
     /// Whether it has no clients, subscriptions or messages on this worker.
     pub(super) fn is_idle(&self) -> bool {
         let has_filters = !self.index.is_empty() || self.elsewhere.is_some();
-        self.connections == 0 && self.parked == 0 && !has_filters && self.redelivery.is_empty()
+        self.connections == 0 && !has_filters && self.redelivery.is_empty()
     }
 
     /// Whether a client here is subscribed to a filter that begins with [`SYS`].
@@ -293,15 +289,12 @@ impl Tenant {
         self.changed();
     }
 
-    /// Removes the filters of `route` that are kept as text. Returns whether it wanted client events.
-    pub(super) fn clear_route(&mut self, route: RouteIndex) -> bool {
-        let mut wanted_events = false;
+    /// Removes the filters of `route` that are kept as text.
+    pub(super) fn clear_route(&mut self, route: RouteIndex) {
         let filters = self.texts.remove(&route).unwrap_or_default();
         for filter in filters.iter().chain(&self.groups.on_route(route)) {
-            wanted_events |= is_below(EVENTS, inner(filter));
             self.remove_route(route, filter);
         }
-        wanted_events
     }
 
     /// The worker or node at the end of `route` has no subscribers of `filter` any more.

@@ -80,7 +80,19 @@ fn a_message_that_goes_to_another_node_by_itself() {
 fn a_client_that_connects_and_subscribes() {
     let mut w = World::new();
     let counted = measure(|| {
-        (0..TIMES).for_each(|n| _ = w.subscribed(&format!("dev-{n}"), &format!("cmd/dev-{n}"), QoS::AtLeastOnce))
+        for n in 0..TIMES {
+            // The shard is left out, so that only the worker's memory counts.
+            let client = format!("dev-{n}");
+            let (conn, nonce) = w.claiming(Version::V5, &client);
+            w.grant(&client, nonce, 1);
+            assert!(matches!(w.sent(conn, Version::V5)[..], [Packet::Connack(_)]));
+            let [Effect::Subscribe { token, .. }] = w.subscribe(conn, &format!("cmd/dev-{n}"), QoS::AtLeastOnce)[..]
+            else {
+                panic!("no barrier")
+            };
+            w.step(Input::Barrier { token, seen: true });
+            assert!(matches!(w.sent(conn, Version::V5)[..], [Packet::Suback(_)]));
+        }
     });
     check("allocations, with those of the test's client", counted.count_total, 66.4);
     check("bytes", counted.bytes_current.unsigned_abs(), 1636.0);

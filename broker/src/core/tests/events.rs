@@ -105,22 +105,19 @@ fn p14_events_that_are_published_again_come_once_and_in_order() {
 }
 
 #[test]
-fn p14_events_wait_for_the_subscribers_of_a_dead_node() {
+fn p14_events_that_a_dead_node_did_not_accept_are_published_again() {
     let mut w = World::new();
     w.peer_wants("$share/g/$events/clients/+");
     assert_eq!(publish(&mut w, 1..=2), []);
     w.flush();
     assert_eq!(w.step(Input::Expired { holder: PEER }), answer(None));
     w.step(Input::Interest { token: 1, changes: &[InterestChange::Clear { holder: PEER }] });
-    w.now = w.now + Duration::from_secs(4);
-    assert_eq!(publish(&mut w, 1..=2), answer(None));
-    w.now = w.now + Duration::from_secs(1);
     assert_eq!(publish(&mut w, 1..=2), answer(Some(2)));
 
     w.peer_wants("other");
     w.step(Input::Interest { token: 2, changes: &[InterestChange::Clear { holder: PEER }] });
     assert_eq!(publish(&mut w, 3..=3), answer(Some(3)));
-    w.serving_until = w.now;
+    w.view.serving_until = w.now;
     assert_eq!(publish(&mut w, 4..=4), answer(None));
 }
 
@@ -132,4 +129,17 @@ fn no_client_can_forge_an_event() {
     w.sent(conn, Version::V5);
     w.publish(conn, "$events/clients/x", Some(1));
     assert_eq!(w.sent(conn, Version::V5), [Packet::Puback(Ack::new(id(1), ReasonCode::NOT_AUTHORIZED))]);
+}
+
+#[test]
+fn p14_a_session_whose_node_has_died_gets_each_event_once() {
+    let mut w = World::new();
+    sessions::subscriber(&mut w, "$events/#");
+    w.fail_over();
+    for last in [2, 3] {
+        assert_eq!(publish(&mut w, 1..=last), [], "the shard has yet to commit them");
+        assert_eq!(w.settle(Vec::new()), answer(Some(last)));
+    }
+    let (_, sent) = sessions::resume(&mut w);
+    assert_eq!(sent.len(), 3, "{sent:?}");
 }

@@ -25,14 +25,14 @@ fn told(w: &mut World, conn: ConnKey) -> (Option<String>, Option<String>) {
 #[test]
 fn who_is_told_to_use_another_server_is_told_which() {
     let mut w = World::new();
-    w.elsewhere = true;
+    w.view.has_other_nodes = true;
     let conn = connect_with(&mut w, |_| {});
     let tight = connect_with(&mut w, |c| {
         c.client_id = "tight".into();
         c.properties.maximum_packet_size = NonZeroU32::new(25);
     });
     let (old, _) = w.connect(Version::V311, "old");
-    w.serving_until = w.now;
+    w.view.serving_until = w.now;
     w.step(Input::Tick);
     let text = "two:Tcp three:Tcp".to_owned();
     assert_eq!(told(&mut w, conn), (Some("the node stops serving".to_owned()), Some(text)));

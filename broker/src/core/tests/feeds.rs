@@ -1,4 +1,4 @@
-//! Publishes for the queues in shards. The simulator has the way back.
+//! Publishes for the queues in shards. These tests answer in place of the shards.
 
 use rookery_base::ids::GroupId;
 use rookery_shard::worker_api::{FeedEvent, Receipt, Sharding};
@@ -24,6 +24,14 @@ impl Sharding for TwoShards {
     }
 }
 
+/// A worker that has yet to get the filters of two shards.
+fn before_filters() -> World {
+    let mut w = World::new();
+    w.core = Core::new(w.core.worker, w.core.incarnation, 7, Arc::new(TwoShards));
+    w.step(Input::InterestComplete);
+    w
+}
+
 impl World {
     fn shard_wants(&mut self, shard: u32, filter: &str) {
         self.announce(GroupId(shard), Holder::Shard(GroupId(shard)), filter);
@@ -45,8 +53,7 @@ impl World {
 
 #[test]
 fn a_shard_gets_all_of_qos_1_until_its_filters_are_known_and_nothing_of_qos_0() {
-    let mut w = World::new();
-    w.core.use_shard_queues(Box::new(TwoShards));
+    let mut w = before_filters();
     let (conn, _) = w.connect(Version::V5, "p");
     assert_eq!((w.shards_of(conn, "a", Some(1)), w.shards_of(conn, "a", None)), (vec![1, 2], vec![]));
     w.shard_wants(1, "a");
@@ -58,8 +65,7 @@ fn a_shard_gets_all_of_qos_1_until_its_filters_are_known_and_nothing_of_qos_0() 
 
 #[test]
 fn puback_waits_for_every_shard() {
-    let mut w = World::new();
-    w.core.use_shard_queues(Box::new(TwoShards));
+    let mut w = before_filters();
     let (conn, _) = w.connect(Version::V5, "p");
     w.shards_of(conn, "a", Some(1));
     for (shard, acknowledgements) in [(2, 0), (1, 1)] {
@@ -70,8 +76,7 @@ fn puback_waits_for_every_shard() {
 
 #[test]
 fn broadcasts_to_many_queues_go_to_their_shard_a_few_at_a_time() {
-    let mut w = World::new();
-    w.core.use_shard_queues(Box::new(TwoShards));
+    let mut w = before_filters();
     let (conn, _) = w.connect(Version::V5, "p");
     w.shard_wants(1, "all");
     w.shard_wants(2, "other");
@@ -91,10 +96,7 @@ fn broadcasts_to_many_queues_go_to_their_shard_a_few_at_a_time() {
 
 fn with_session() -> (World, ConnKey, Nonce) {
     let mut w = retained::world(retained::three());
-    w.core.use_shard_queues(Box::new(TwoShards));
-    let (conn, nonce) = w.claiming_by(sessions::durable(false));
-    w.step(sessions::granted(nonce, 1, false, None));
-    w.sent(conn, Version::V5);
+    let (conn, nonce) = sessions::first(&mut w);
     (w, conn, nonce)
 }
 
@@ -114,7 +116,7 @@ fn after_retained_reads(filters: &[&str]) -> (Vec<String>, u32) {
     let (mut reported, mut appended) = (Vec::new(), 0);
     for filter in filters {
         begin_read(&mut w, conn, nonce, filter);
-        let page = table.page(B, filter, None, w.wall, Pages { messages: 9, bytes: 999, steps: 9 });
+        let page = table.page(B, filter, None, w.view.wall, Pages { messages: 9, bytes: 999, steps: 9 });
         for effect in w.step(Input::Retained { conn, filter, page }).into_iter().chain(w.flush()) {
             match effect {
                 Effect::Progress { progress, .. } => {

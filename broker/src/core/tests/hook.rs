@@ -1,7 +1,6 @@
 //! Messages that a hook sees first, and messages of programs.
 
 use bytes::Bytes;
-use rookery_shard::worker_api::SessionGrant;
 
 use super::wills::{fire, had, will};
 use super::*;
@@ -16,7 +15,7 @@ fn hooked() -> Arc<Settings> {
 impl World {
     /// A client of a broker with a hook.
     fn publisher(&mut self, version: Version, client: &str) -> ConnKey {
-        self.settings = hooked();
+        self.view.settings = hooked();
         let admitted = Admitted { settings: hooked(), ..Self::admitted(client) };
         let (conn, nonce) = self.claiming_as(admitted, Connect::new(version, client));
         self.grant(client, nonce, 1);
@@ -124,7 +123,7 @@ fn the_hook_sees_a_will_first() {
     let mut w = World::new();
     let s = w.subscribed("s", "t", QoS::AtLeastOnce);
     let plain = Settings { hook: Some(Arc::default()), ..Settings::default() };
-    w.settings = Arc::new(plain);
+    w.view.settings = Arc::new(plain);
     let due = will(QoS::AtLeastOnce, false);
     let answers = [
         (Verdict::Publish(None), 1, Effect::WillPublished { token: 6 }),
@@ -151,7 +150,7 @@ fn program(topic: &str, qos: QoS) -> ProgramPublish {
 #[test]
 fn a_program_learns_when_its_message_was_accepted() {
     let mut w = World::new();
-    w.settings = hooked();
+    w.view.settings = hooked();
     let s = w.subscribed("s", "#", QoS::AtMostOnce);
     let publish = |w: &mut World, ticket, topic, qos| w.step(Input::Publish { ticket, publish: program(topic, qos) });
     let published = |ticket, reason| Effect::Published { ticket, reason };
@@ -167,7 +166,7 @@ fn a_program_learns_when_its_message_was_accepted() {
     assert_eq!(answered, [published(4, ReasonCode::NOT_AUTHORIZED)]);
     assert_eq!(w.payloads(s).len(), 3);
 
-    w.settings = Arc::new(Settings { max_topic_levels: 1, ..Settings::default() });
+    w.view.settings = Arc::new(Settings { max_topic_levels: 1, ..Settings::default() });
     assert_eq!(publish(&mut w, 5, "a/b/c", QoS::AtMostOnce), [published(5, ReasonCode::TOPIC_NAME_INVALID)]);
     let elsewhere = ProgramPublish { broker: BrokerId(77), ..program("a", QoS::AtMostOnce) };
     let refused = w.step(Input::Publish { ticket: 6, publish: elsewhere });
@@ -189,7 +188,7 @@ fn what_waits_for_the_hook_is_bounded_and_ends_with_the_lease() {
     }
     assert_eq!(w.core.stats.publishes_refused.keys().collect::<Vec<_>>(), [&ReasonCode::QUOTA_EXCEEDED.value()]);
     assert_eq!(sent, 33, "32 of these messages fit into 16 MiB");
-    w.serving_until = w.now;
+    w.view.serving_until = w.now;
     w.step(Input::Tick);
     assert!(w.core.held.is_empty());
 }
@@ -200,7 +199,7 @@ fn a_hook_that_hangs_keeps_no_will_waiting() {
         let mut w = World::new();
         let s = w.subscribed("s", "t", QoS::AtLeastOnce);
         let hook = Some(Arc::new(HookTopics { deliver_on_failure, ..HookTopics::default() }));
-        w.settings = Arc::new(Settings { hook, ..Settings::default() });
+        w.view.settings = Arc::new(Settings { hook, ..Settings::default() });
         fire(&mut w, 6, &will(QoS::AtLeastOnce, false));
         assert_eq!(w.step(Input::Tick), []);
         w.now = w.now + Duration::from_secs(5);
@@ -210,15 +209,12 @@ fn a_hook_that_hangs_keeps_no_will_waiting() {
 }
 
 /// A client with a session that outlives its connection.
-fn durable(w: &mut World, version: Version, client: &str, epoch: u64) -> ConnKey {
-    w.settings = hooked();
+fn durable(w: &mut World, version: Version, client: &str) -> ConnKey {
+    w.view.settings = hooked();
     let mut connect = Connect::new(version, client);
     connect.clean_start = false;
     connect.properties.session_expiry = (version == Version::V5).then_some(100);
-    let (conn, nonce) = w.claiming_as(Admitted { settings: hooked(), ..World::admitted(client) }, connect);
-    let session = Some(SessionGrant { id: SessionId(40), present: epoch > 1, home: None });
-    let client = client.into();
-    w.step(Input::Claim(ClaimEvent::Granted { broker: B, client, nonce, epoch: Epoch(epoch), session }));
+    let (conn, _) = w.connecting_as(Admitted { settings: hooked(), ..World::admitted(client) }, connect);
     w.sent(conn, version);
     conn
 }
@@ -227,12 +223,12 @@ fn durable(w: &mut World, version: Version, client: &str, epoch: u64) -> ConnKey
 fn a_session_goes_on_after_its_hook_has_failed() {
     for qos in [QoS::AtLeastOnce, QoS::ExactlyOnce] {
         let mut w = World::new();
-        let p = durable(&mut w, Version::V311, "p", 1);
+        let p = durable(&mut w, Version::V311, "p");
         w.post(p, Version::V311, "t/1", qos, 1);
         let asked = w.questions();
-        w.step(Input::Hooked(vec![(asked[0].token, Verdict::Fail)]));
-        w.step(Input::Closed { conn: p });
-        let p = durable(&mut w, Version::V311, "p", 2);
+        w.run(Input::Hooked(vec![(asked[0].token, Verdict::Fail)]));
+        w.run(Input::Closed { conn: p });
+        let p = durable(&mut w, Version::V311, "p");
         let dup = Publish { topic: "t/1".into(), qos, packet_id: Some(id(1)), dup: true, ..Publish::default() };
         w.packet(p, Version::V311, &Packet::Publish(Box::new(dup)));
         let asked = w.questions();
@@ -299,7 +295,7 @@ fn a_route_that_is_stuck_refuses_every_kind_of_message_in_the_same_way() {
     for conn in [direct, held] {
         assert_eq!(w.sent(conn, Version::V5), [disconnect(ReasonCode::SERVER_BUSY)]);
     }
-    w.settings = Arc::default();
+    w.view.settings = Arc::default();
     assert_eq!(fire(&mut w, 7, &will(QoS::AtLeastOnce, false)), [Effect::WillRefused { token: 7 }]);
     assert_eq!(w.sent(s, Version::V5), []);
 }

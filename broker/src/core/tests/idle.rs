@@ -40,7 +40,7 @@ fn a_credential_ends_on_time_when_the_wall_clock_jumps() {
     let (mut w, end) = (World::new(), 9_000_500);
     let conn = idle_client(&mut w, 60, Some(UnixMillis(end)));
     for (wall, closes) in [(end - 1, false), (end, true)] {
-        w.wall = UnixMillis(wall);
+        w.view.wall = UnixMillis(wall);
         assert_eq!(closes_after(&mut w, conn, Duration::ZERO), closes);
     }
 }
@@ -78,9 +78,7 @@ fn new_settings_reach_it() {
 fn its_session_counts_once_at_each_tick() {
     let (mut w, budgets) = (World::new(), Budgets::new(0, 1 << 20));
     w.core.share_budget(budgets.clone());
-    let (conn, nonce) = w.claiming_by(sessions::durable(false));
-    w.step(sessions::granted(nonce, 1, false, None));
-    w.sent(conn, Version::V5);
+    sessions::first(&mut w);
     for _ in 0..3 {
         w.step(Input::Tick);
         assert_eq!((visited(&mut w), budgets.stats().clients), (0, tenants::of_session("s")));

@@ -1,8 +1,5 @@
 //! What a broker's clients can make a worker hold and do (P12).
 
-use rookery_base::ids::SessionId;
-use rookery_shard::worker_api::SessionGrant;
-
 use super::*;
 use crate::budgets::Budgets;
 use crate::mqtt::codec::Will;
@@ -97,19 +94,17 @@ fn connack(w: &mut World, conn: ConnKey) -> ReasonCode {
 #[test]
 fn a_broker_without_memory_gets_no_new_sessions_but_resumes_its_own() {
     let (mut w, _) = world_that_keeps(10_500);
-    let mut visit = |n: u64, present| {
-        let mut connect = Connect { clean_start: false, ..Connect::new(Version::V5, format!("c{n}")) };
-        connect.properties.session_expiry = Some(1000);
-        let (client, (conn, nonce)) = (connect.client_id.as_str().into(), w.claiming_by(connect));
-        let session = Some(SessionGrant { id: SessionId(n), present, home: None });
-        w.step(Input::Claim(ClaimEvent::Granted { broker: B, client, nonce, epoch: Epoch(1), session }));
-        let reason = connack(&mut w, conn);
-        w.step(Input::Closed { conn });
+    let (away, _) = sessions::first(&mut w);
+    w.run(Input::Closed { conn: away });
+    w.step(Input::Tick);
+    let is_refused = |n: u64| {
+        let connect = Connect { client_id: format!("c{n}"), ..sessions::durable(false) };
+        let (conn, _) = w.connecting_as(World::admitted(&connect.client_id), connect);
         w.step(Input::Tick);
-        reason
+        connack(&mut w, conn) == ReasonCode::QUOTA_EXCEEDED
     };
-    assert_eq!((0..100).position(|n| visit(n, false) == ReasonCode::QUOTA_EXCEEDED), Some(10));
-    assert_eq!(visit(3, true), ReasonCode::SUCCESS);
+    assert_eq!((0..100).position(is_refused), Some(10));
+    sessions::resume(&mut w);
     w.connect(Version::V5, "without a session");
 }
 
@@ -156,16 +151,15 @@ fn wills_that_come_together_do_not_pass_the_limit() {
 
 #[test]
 fn a_client_is_not_kept_out_by_its_own_earlier_will() {
-    for (delay, counts_while_away) in [(0, false), (60, true)] {
+    for delay in [0, 60] {
         let (mut w, budgets) = world_that_keeps(100_000);
-        for present in [false, true] {
-            let (conn, nonce) = w.claiming_by(with_large_will("c", delay));
-            let (client, session) = ("c".into(), Some(SessionGrant { id: SessionId(1), present, home: None }));
-            w.step(Input::Claim(ClaimEvent::Granted { broker: B, client, nonce, epoch: Epoch(1), session }));
+        w.connect(Version::V5, "another client of the broker");
+        for _ in 0..2 {
+            let (conn, _) = w.connecting_as(World::admitted("c"), with_large_will("c", delay));
             assert_eq!(connack(&mut w, conn), ReasonCode::SUCCESS);
-            w.step(Input::Closed { conn });
+            w.run(Input::Closed { conn });
             w.step(Input::Tick);
-            assert_eq!(budgets.stats().clients > 30_000, counts_while_away);
+            assert!(budgets.stats().clients < 30_000);
         }
     }
 }

@@ -19,7 +19,7 @@ fn reading() -> (World, ConnKey) {
 #[test]
 fn a_delayed_page_goes_on_at_the_next_tick() {
     let ((mut w, conn), table) = (reading(), table(&[("a", None), ("b", None)]));
-    let page = Page { delayed: true, ..table.page(B, "#", None, w.wall, ONE) };
+    let page = Page { delayed: true, ..table.page(B, "#", None, w.view.wall, ONE) };
     w.step(Input::Retained { conn, filter: "#", page });
     assert_eq!((w.sent(conn, Version::V5).len(), w.serve_reads(&table)), (1, 0));
     w.step(Input::Tick);

@@ -27,7 +27,7 @@ fn a_check_that_takes_long_learns_that_its_client_has_hung_up() {
     let effects = w.packet(conn, Version::V5, &Packet::Connect(Box::new(Connect::new(Version::V5, "c"))));
     let [Effect::Authenticate { request, .. }] = &effects[..] else { panic!("{effects:?}") };
     w.now = w.now + CONNECT_DEADLINE * 2;
-    w.serving_until = w.now + LEASE;
+    w.view.serving_until = w.now + LEASE;
     w.step(Input::Tick);
     assert!(w.core.wants_read(conn) && !request.is_abandoned());
     w.step(Input::Closed { conn });

@@ -245,7 +245,7 @@ impl World {
             }
             for (conn, broker, filter, after, most) in wanted {
                 reads += 1;
-                let page = table.page(broker, &filter, after, self.wall, most);
+                let page = table.page(broker, &filter, after, self.view.wall, most);
                 self.step(Input::Retained { conn, filter: &filter, page });
             }
         }
@@ -302,7 +302,7 @@ fn what_is_published_while_it_is_read_comes_once() {
     table.merge(w.now, B, "t", record, Source::Copied);
     w.serve_reads(&table);
     let page =
-        table.page(B, "#", None, w.wall, rookery_storage::retained::Pages { messages: 9, bytes: 9999, steps: 99 });
+        table.page(B, "#", None, w.view.wall, rookery_storage::retained::Pages { messages: 9, bytes: 9999, steps: 99 });
     w.step(Input::Retained { conn: s, filter: "#", page });
     let got: Vec<String> = published(w.sent(s, Version::V5)).into_iter().map(|p| p.topic).collect();
     assert_eq!(got, ["other"]);

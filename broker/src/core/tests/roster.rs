@@ -1,12 +1,8 @@
 //! What administrators see of clients, and how they disconnect them.
 
-use rookery_shard::worker_api::{
-    ClaimRequest, ClientKey, ClientsWanted, Kicked, KickedSession, SeenClient, SessionGrant,
-};
+use rookery_shard::worker_api::{ClientKey, ClientsWanted, Kicked, KickedSession, SeenClient};
 
 use super::*;
-
-const ID: SessionId = SessionId(40);
 
 fn key(client: &str) -> ClientKey {
     (B, client.into())
@@ -34,21 +30,19 @@ fn kick(w: &mut World, client: &str, session: bool) -> Vec<Effect> {
 fn durable(w: &mut World, client: &str) -> ConnKey {
     let mut connect = Connect::new(Version::V5, client);
     connect.properties.session_expiry = Some(100);
-    let (conn, nonce) = w.claiming_by(connect);
-    let session = Some(SessionGrant { id: ID, present: false, home: None });
-    let client = client.into();
-    w.step(Input::Claim(ClaimEvent::Granted { broker: B, client, nonce, epoch: Epoch(1), session }));
+    let (conn, _) = w.connecting_as(World::admitted(client), connect);
     w.sent(conn, Version::V5);
     conn
 }
 
 #[test]
-fn clients_with_and_without_a_connection_are_listed_in_parts() {
+fn connected_clients_are_listed_in_parts() {
     let mut w = World::new();
     for client in ["b", "d", "a"] {
         w.connect(Version::V5, client);
     }
-    let away = durable(&mut w, "c");
+    durable(&mut w, "c");
+    let away = durable(&mut w, "away");
     w.step(Input::Closed { conn: away });
     w.connect_to(BrokerId(10), Version::V311, "a");
     let part = |after, most| ClientsWanted { after, most, ..ClientsWanted::default() };
@@ -57,7 +51,7 @@ fn clients_with_and_without_a_connection_are_listed_in_parts() {
     let (rest, _) = listed(&w, &part(up_to, 3));
     assert_eq!(rest, ["d", "a"]);
     let seen = described(&w, "c").unwrap();
-    assert_eq!((seen.connection, seen.session_expiry), (None, 100));
+    assert_eq!(seen.session_expiry, 100);
     let only = ClientsWanted { brokers: vec![BrokerId(10)], most: 9, ..ClientsWanted::default() };
     assert_eq!(listed(&w, &only), (vec!["a".into()], None));
 }
@@ -102,10 +96,14 @@ fn a_kicked_client_is_told_so_and_keeps_its_session() {
     assert!(kept, "{effects:?}");
     let kicked = Kicked { disconnected: true, session: KickedSession::Kept };
     assert_eq!(effects.last(), Some(&Effect::Kicked { ticket: 8, kicked }));
-    w.step(Input::Closed { conn });
-    let kicked = Kicked { disconnected: false, session: KickedSession::Kept };
-    assert_eq!(kick(&mut w, "a", false), [Effect::Kicked { ticket: 8, kicked }], "it is away already");
-    assert!(described(&w, "a").is_some());
+    w.settle(effects);
+    w.run(Input::Closed { conn });
+    assert_eq!(
+        kick(&mut w, "a", false),
+        [Effect::Kicked { ticket: 8, kicked: Kicked::default() }],
+        "it is away already"
+    );
+    assert!(sessions::in_shard(&w, "a").is_some());
     assert_eq!(whys(&w, "a")[0].1, Some(0x98));
 }
 
@@ -125,23 +123,14 @@ fn a_session_is_ended_with_its_connection() {
 fn a_session_without_a_connection_ends_when_its_shard_agrees() {
     let mut w = World::new();
     let conn = durable(&mut w, "a");
-    w.step(Input::Closed { conn });
-    for granted in [false, true] {
-        let effects = kick(&mut w, "a", true);
-        let [Effect::Claim(ClaimRequest { nonce, clean_start: true, session_expiry: 0, .. })] = effects[..] else {
-            panic!("{effects:?}")
-        };
-        let client: rookery_base::ids::ClientId = "a".into();
-        let (event, session) = if granted {
-            let (epoch, session) = (Epoch(5), None);
-            (ClaimEvent::Granted { broker: B, client, nonce, epoch, session }, KickedSession::Ended)
-        } else {
-            (ClaimEvent::Refused { broker: B, client, nonce, why: ClaimRefusal::Unavailable }, KickedSession::Refused)
-        };
-        let effects = w.step(Input::Claim(event));
-        let released = effects.iter().any(|e| matches!(e, Effect::Release { leave: Leave { keep: None, .. }, .. }));
-        assert_eq!(released, granted, "the claim is not kept: {effects:?}");
-        let kicked = Kicked { disconnected: false, session };
-        assert_eq!(effects.last(), Some(&Effect::Kicked { ticket: 8, kicked }));
-    }
+    w.run(Input::Closed { conn });
+    let answer = |session| [Effect::Kicked { ticket: 8, kicked: Kicked { disconnected: false, session } }];
+    let effects = w.step(Input::Evict { ticket: 8, client: &key("a") });
+    let [Effect::Claim(ClaimRequest { nonce, .. })] = effects[..] else { panic!("{effects:?}") };
+    let refused = ClaimEvent::Refused { broker: B, client: "a".into(), nonce, why: ClaimRefusal::Unavailable };
+    assert_eq!(w.run(Input::Claim(refused)), answer(KickedSession::Refused));
+    assert!(sessions::in_shard(&w, "a").is_some());
+    assert_eq!(w.run(Input::Evict { ticket: 8, client: &key("a") }), answer(KickedSession::Ended));
+    assert_eq!(sessions::in_shard(&w, "a"), None);
+    assert!(w.shard.state().is_empty(), "the claim is not kept");
 }

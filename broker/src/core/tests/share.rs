@@ -225,7 +225,7 @@ fn of_the_workers_that_get_a_batch_one_serves_the_group() {
 }
 
 /// A client leaves, and its message goes to a member at another node. That member has left, too, and so has the next one. So
-/// the message comes back to the first client's session. It arrives at another worker than the session's home.
+/// the message comes back to the first client, which has reconnected. It arrives at another worker than the client's.
 #[test]
 fn what_comes_back_to_the_node_that_it_left_finds_the_worker_there() {
     let mut w = World::at(2, 1);

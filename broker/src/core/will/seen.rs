@@ -2,8 +2,8 @@
 //! twice: if the publishing node dies before the shard knows, the shard's next leader has the will published again.
 //!
 //! In two cases a will is still delivered twice. The second copy for a shared subscription may go to another member.
-//! And a moved session gets the second copy if the first one arrived here before the session, because this worker does
-//! not know whether the old home delivered the first.
+//! And a resumed session gets the second copy if the first one arrived here before the session, because this worker does
+//! not know whether an earlier connection got the first.
 //!
 //! The same holds for client events. A broker's events of one shard arrive in order, so the last number is enough. PURE.
 

@@ -192,15 +192,6 @@ impl PendingAcks {
         self.queue.iter().any(|pending| pending.qos == QoS::ExactlyOnce)
     }
 
-    /// The connection that waited for PUBACKs is gone. The QoS 1 entries keep their places, and
-    /// [`PendingAcks::pop_due`] returns them as QoS 0.
-    pub fn forget_at_least_once(&mut self) {
-        for pending in self.queue.iter_mut().filter(|pending| pending.qos == QoS::AtLeastOnce) {
-            (pending.qos, pending.needed) = (QoS::AtMostOnce, 0);
-        }
-        self.counted = self.queue.iter().filter(|pending| pending.counts()).count();
-    }
-
     /// One destination accepted publish `number` or is gone; `confirmed` if it is a live node that holds the message.
     pub fn accepted(&mut self, number: u64, confirmed: bool) {
         if let Some(entry) = self.at(number).and_then(|at| self.queue.get_mut(at)) {
@@ -227,11 +218,6 @@ impl PendingAcks {
             .find(|pending| pending.qos != QoS::AtMostOnce)
             .filter(|pending| !pending.held)
             .map(|pending| pending.since)
-    }
-
-    /// A new connection begins to wait for the acknowledgements.
-    pub fn wait_anew(&mut self, now: Moment) {
-        self.queue.iter_mut().for_each(|pending| pending.since = now);
     }
 }
 

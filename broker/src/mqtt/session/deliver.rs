@@ -22,7 +22,7 @@ pub enum Dropped {
     QueueFull,
     /// Its Message Expiry Interval passed in the queue (MQTT-3.3.2-5).
     Expired,
-    /// The message has QoS 0, and the session has no connection.
+    /// The message has QoS 0, and its client waits for the CONNACK of a resumed session.
     Offline,
     /// The message was queued, and the token of the next connection does not allow its topic.
     Forbidden,
@@ -78,22 +78,29 @@ impl Session {
             return self.write(out, message, head, tight);
         }
         if self.window.idle() && self.window.open(out) {
-            let keep = self.window.keeps || message.share.is_some();
-            let kept = keep.then(|| Box::new(message.keep(now, qos, retain, ids)));
+            let kept = message.share.is_some().then(|| Box::new(message.keep(now, qos, retain, ids)));
             let head = message.head(qos, retain, Some(self.window.begin(qos, kept)), ids);
             return self.write(out, message, head, tight);
         }
         self.enqueue(now, message, qos, retain, ids)
     }
 
-    pub(super) fn enqueue(
+    /// [`Session::deliver`] while the session is being resumed. QoS 0 is dropped (MQTT 5 §4.1.0 leaves the choice).
+    pub fn deliver_before_connack(
         &mut self,
         now: Moment,
         message: &mut Message<'_>,
-        qos: QoS,
+        granted: QoS,
         retain: bool,
         ids: &[u32],
     ) -> Delivery {
+        match message.qos.min(granted) {
+            QoS::AtMostOnce => Delivery::Dropped(Dropped::Offline),
+            qos => self.enqueue(now, message, qos, retain, ids),
+        }
+    }
+
+    fn enqueue(&mut self, now: Moment, message: &mut Message<'_>, qos: QoS, retain: bool, ids: &[u32]) -> Delivery {
         if !self.window.has_room(message.size()) {
             return Delivery::Dropped(Dropped::QueueFull);
         }
@@ -114,8 +121,8 @@ impl Session {
         }
     }
 
-    /// [`Session::capacity`] for a session without a connection.
-    pub fn capacity_parked(&self, qos: QoS, bytes: usize) -> Capacity {
+    /// [`Session::capacity`] while the session is being resumed.
+    pub fn capacity_before_connack(&self, qos: QoS, bytes: usize) -> Capacity {
         let kept = qos != QoS::AtMostOnce && self.window.has_room(bytes);
         if kept { Capacity::Queue } else { Capacity::None }
     }
@@ -143,15 +150,13 @@ impl Session {
         size.is_ok_and(|size| size > self.window.max_packet)
     }
 
-    /// Sends as much as the window has room for: first what an earlier connection left unacknowledged (MQTT-4.4.0-1),
-    /// then the queue. To be called also when the socket took bytes. Drops messages that have expired (MQTT-3.3.2-5):
-    /// see [`Session::take_unsent`].
+    /// Sends as much as the window has room for. To be called also when the socket took bytes. Drops messages that have
+    /// expired (MQTT-3.3.2-5): see [`Session::take_unsent`].
     ///
     /// # Errors
     /// A queued message cannot be encoded any more.
     pub fn pump(&mut self, now: Moment, out: &mut OutBuffer) -> Result<(), Ending> {
-        self.send_again(now, out)?;
-        while self.window.idle_but_for_queue() && self.window.open(out) {
+        while !self.window.idle() && self.window.open(out) {
             let Some(kept) = self.window.queue.made().pop_front() else { break };
             self.window.queued_bytes -= kept.message.size();
             let Ok(left) = kept.expiry_left(now) else {
@@ -164,7 +169,7 @@ impl Session {
             }
             let id = self.window.begin(kept.qos, None);
             self.write_kept(out, &kept, Some(id), left, false)?;
-            if (self.window.keeps || kept.share.is_some())
+            if kept.share.is_some()
                 && let Some(entry) = self.window.inflight.back_mut()
             {
                 entry.kept = Some(Box::new(kept));
@@ -172,35 +177,6 @@ impl Session {
         }
         self.pump_loans(now, out)?;
         self.pump_feed(now, out)
-    }
-
-    fn send_again(&mut self, now: Moment, out: &mut OutBuffer) -> Result<(), Ending> {
-        while self.window.sent < self.window.inflight.len() && self.window.open(out) {
-            let at = self.window.sent;
-            let entry = &mut self.window.inflight[at];
-            let id = entry.id;
-            let Some(kept) = entry.kept.take() else {
-                self.window.skip();
-                continue;
-            };
-            if self.outgrown(&kept) {
-                self.window.skip();
-                if kept.qos == QoS::ExactlyOnce {
-                    // The client may have this message already. If its identifier were used again now, the client would
-                    // take the next message for a repetition.
-                    self.window.releasing.made().push_back(id);
-                    self.write_pubrel(out, id, ReasonCode::SUCCESS);
-                }
-                self.drop_kept(Dropped::TooLarge, *kept);
-                continue;
-            }
-            // Once its delivery has begun, a message is not dropped when it expires: the client may have it already.
-            let left = kept.expiry_left(now).unwrap_or(Some(1));
-            self.write_kept(out, &kept, Some(id), left, true)?;
-            self.window.inflight[at].kept = Some(kept);
-            self.window.sent += 1;
-        }
-        Ok(())
     }
 
     /// Whether the message is too large for the client's present connection. It is then dropped as if it had been
@@ -238,9 +214,6 @@ impl Session {
     /// # Errors
     /// As [`Session::pump`].
     pub fn resume(&mut self, now: Moment, out: &mut OutBuffer) -> Result<(), Ending> {
-        for at in 0..self.window.releasing.len() {
-            self.write_pubrel(out, self.window.releasing[at], ReasonCode::SUCCESS);
-        }
         for id in self.feed().map(Feed::releasing).unwrap_or_default() {
             self.write_pubrel(out, id, ReasonCode::SUCCESS);
         }

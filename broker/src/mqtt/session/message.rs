@@ -13,8 +13,7 @@ use crate::mqtt::codec::{
     EncodeError, Forwardable, PacketId, PublishHead, PublishRef, QoS, Version, encode_publish, encode_publish_header,
 };
 
-/// Identifies a message among those of the last while. A session that moves collects messages at two workers, and finds
-/// duplicates by these keys (R14). Numbers repeat after 65,535, which is more than arrive during a move.
+/// Identifies a message among the recent ones, so that a trace can follow it across nodes. Numbers repeat after 65,535.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DedupKey {
     /// The worker, on any node, that received it from its publisher; see `broker::core::origin`.
@@ -32,12 +31,7 @@ impl DedupKey {
 
     /// The inverse of [`DedupKey::value`].
     pub(super) fn of_value(value: u64) -> Self {
-        Self { origin: Self::origin_of(value), number: PacketId::new(value as u16) }
-    }
-
-    /// The origin part of [`DedupKey::value`].
-    pub(super) fn origin_of(value: u64) -> u64 {
-        value >> 16
+        Self { origin: value >> 16, number: PacketId::new(value as u16) }
     }
 }
 

@@ -13,17 +13,13 @@ mod copies;
 mod deliver;
 mod deliver_queued;
 mod feed;
-mod forbid;
 mod group;
-mod handover;
 mod handshakes;
 pub mod hub;
-mod import;
 mod keepalive;
 mod loans;
 mod message;
 mod out_buffer;
-mod park;
 mod publish;
 mod rate;
 mod reason;
@@ -44,11 +40,9 @@ pub use deliver_queued::{CLAIM, FedTerms, LINK, POSITION, Reading};
 pub use feed::Feed;
 pub use group::GroupDelivery;
 pub use handshakes::{Handshakes, Remembering};
-pub use import::import_parts;
 pub use loans::{Debt, Lender, LoanOrder};
 pub use message::{DedupKey, Handshake, HandshakeKey, Message, WillKey};
 pub use out_buffer::{OutBuffer, SHARE_FROM};
-pub use park::BadSession;
 pub use publish::Incoming;
 pub use rate::Rates;
 pub use reason::Ending;
@@ -89,8 +83,6 @@ pub struct Session {
     /// See [`Session::take_unsent`]. No more than the queue held.
     unsent: Rare<Vec<Unsent>>,
     keep_alive: KeepAlive,
-    /// Whether `received` may lack identifiers of earlier publishes.
-    forgot: bool,
     /// When the client last finished a delivery of QoS 1 or 2.
     finished: Option<Moment>,
     /// Whether it belongs to a push subscription: see [`stamp`].
@@ -100,8 +92,6 @@ pub struct Session {
 impl Session {
     /// The session that `connect` starts.
     pub fn new(connect: &Connect, settings: &Settings, now: Moment) -> Self {
-        let mut window = SendWindow::new(connect, settings);
-        window.keeps = connect::session_expiry(connect, settings) > 0;
         Self {
             gets_stamps: false,
             version: connect.version,
@@ -114,11 +104,10 @@ impl Session {
             aliases_out: OutboundAliases::new(connect),
             received: Rare::default(),
             doubtful: Rare::default(),
-            window,
+            window: SendWindow::new(connect, settings),
             loans: Rare::default(),
             unsent: Rare::default(),
             keep_alive: KeepAlive::new(connect::keep_alive(connect, settings), now),
-            forgot: false,
             finished: None,
         }
     }

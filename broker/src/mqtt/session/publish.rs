@@ -69,14 +69,6 @@ impl Session {
         if let Some(id) = publish.packet_id.filter(|_| doubtful && publish.qos == QoS::ExactlyOnce) {
             return Ok(self.repeats_doubtful(id));
         }
-        // A client first repeats its unacknowledged publishes. So after a new publish, no repetition is expected any
-        // more.
-        self.forgot &= publish.dup || publish.qos == QoS::AtMostOnce;
-        // PUBREC of MQTT 3.1.1 cannot report an error. So the message is delivered: twice is better than never.
-        let repeats = publish.dup && publish.qos == QoS::ExactlyOnce && again.is_none();
-        if self.forgot && repeats && self.version == Version::V5 {
-            return Ok(Incoming::Doubtful);
-        }
         if let Some(id) = publish.packet_id.filter(|_| publish.qos == QoS::ExactlyOnce && again.is_none()) {
             self.handshakes().into_iter().for_each(|handshakes| handshakes.begin(id, publish.dup));
         }
@@ -84,19 +76,8 @@ impl Session {
     }
 
     fn repeats_doubtful(&mut self, packet_id: PacketId) -> Incoming {
-        let owed = self.acks.owes(packet_id);
-        if self.version == Version::V5 || owed {
-            self.doubtful.made().insert(packet_id);
-            return if owed { Incoming::Again { answer: false } } else { Incoming::Doubtful };
-        }
-        // The client reconnected with MQTT 3.1.1, whose PUBREC has no reason code.
-        self.received.made().insert(packet_id);
-        Incoming::Again { answer: true }
-    }
-
-    /// The packet identifiers of the client's unfinished QoS 2 publishes are lost.
-    pub fn forget_received(&mut self) {
-        self.forgot = true;
+        self.doubtful.made().insert(packet_id);
+        if self.acks.owes(packet_id) { Incoming::Again { answer: false } } else { Incoming::Doubtful }
     }
 
     /// A new QoS 2 publish is being delivered. Its packet identifier stays in use until PUBREL (MQTT-4.3.3-10).

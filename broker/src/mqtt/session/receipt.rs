@@ -109,6 +109,3 @@ impl Session {
         }
     }
 }
-
-#[cfg(test)]
-mod tests;

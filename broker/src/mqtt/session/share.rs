@@ -70,7 +70,6 @@ impl Session {
         let window = &mut self.window;
         let wanted = |kept: &Kept| kept.share.as_ref().is_some_and(|share| shares.contains(share));
         let mut taken: Vec<Box<Kept>> = Vec::new();
-        window.sent = 0;
         for entry in std::mem::take(&mut window.inflight) {
             match entry.kept {
                 Some(kept) if entry.qos != QoS::ExactlyOnce && wanted(&kept) => taken.push(kept),

@@ -30,21 +30,6 @@ impl Session {
         self.unsent.take()
     }
 
-    /// Whether the first message in the queue has expired.
-    pub fn has_expired(&self, now: Moment) -> bool {
-        self.window.queue.front().is_some_and(|kept| kept.expiry_left(now).is_err())
-    }
-
-    /// Drops the expired messages at the head of the queue.
-    pub fn drop_expired(&mut self, now: Moment) {
-        while self.has_expired(now)
-            && let Some(kept) = self.window.queue.made().pop_front()
-        {
-            self.window.queued_bytes -= kept.message.size();
-            self.drop_kept(Dropped::Expired, kept);
-        }
-    }
-
     /// The session has ended: takes the messages in its queue. Those of shared subscriptions stay, because other
     /// members get them.
     pub fn take_queue(&mut self, now: Moment) -> Vec<Unsent> {

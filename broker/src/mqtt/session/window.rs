@@ -19,7 +19,7 @@ const FIRST_BESIDE_FEED: PacketId = PacketId::MIN.saturating_add(SEND_WINDOW as 
 pub(super) struct Inflight {
     pub id: PacketId,
     pub qos: QoS,
-    /// The message, if it may have to be sent again.
+    /// The message, if it may have to go to another member of its shared subscription.
     pub kept: Option<Box<Kept>>,
 }
 
@@ -43,16 +43,11 @@ pub(super) struct SendWindow {
     pub max_packet: usize,
     /// Publishes that wait for PUBACK or PUBREC, in the order in which they were first sent (MQTT-4.6.0-1).
     pub inflight: VecDeque<Inflight>,
-    /// How many of `inflight` were sent over the present connection. They are at the front; the others have to be sent
-    /// again.
-    pub sent: usize,
     /// Identifiers whose PUBREL waits for PUBCOMP, in the order of the PUBRECs (MQTT-4.6.0-4).
     pub releasing: Rare<VecDeque<PacketId>>,
     next: PacketId,
     /// How many identifiers from `next` on are known to be free.
     clear: u16,
-    /// Whether to keep messages until they are acknowledged. Needed if the session may outlive its connection.
-    pub keeps: bool,
     pub queue: Rare<VecDeque<Kept>>,
     pub queued_bytes: usize,
     queue_messages: usize,
@@ -65,35 +60,21 @@ pub(super) struct SendWindow {
 
 impl SendWindow {
     pub fn new(connect: &Connect, settings: &Settings) -> Self {
-        let mut window = Self {
-            size: 1,
-            max_packet: usize::MAX,
+        let theirs = connect.properties.receive_maximum.map_or(u16::MAX, |most| most.get());
+        Self {
+            size: usize::from(theirs.min(settings.send_maximum).max(1)),
+            max_packet: connect.properties.maximum_packet_size.map_or(usize::MAX, |most| most.get() as usize),
             inflight: VecDeque::new(),
-            sent: 0,
             releasing: Rare::default(),
             next: PacketId::MIN,
             clear: 0,
-            keeps: false,
             queue: Rare::default(),
             queued_bytes: 0,
-            queue_messages: 0,
-            queue_bytes: 0,
-            outbound_bytes: 0,
+            queue_messages: settings.queue_messages,
+            queue_bytes: settings.queue_bytes,
+            outbound_bytes: settings.outbound_bytes,
             feed: None,
-        };
-        window.reconnect(connect, settings);
-        window
-    }
-
-    /// A connection begins, with its limits. Nothing was sent over it yet.
-    pub fn reconnect(&mut self, connect: &Connect, settings: &Settings) {
-        let theirs = connect.properties.receive_maximum.map_or(u16::MAX, |most| most.get());
-        self.size = usize::from(theirs.min(settings.send_maximum).max(1));
-        self.max_packet = connect.properties.maximum_packet_size.map_or(usize::MAX, |most| most.get() as usize);
-        self.sent = 0;
-        self.queue_messages = settings.queue_messages;
-        self.queue_bytes = settings.queue_bytes;
-        self.outbound_bytes = settings.outbound_bytes;
+        }
     }
 
     /// How many deliveries may be unfinished.
@@ -122,17 +103,12 @@ impl SendWindow {
     /// Whether one more PUBLISH may be sent.
     pub fn open(&self, out: &OutBuffer) -> bool {
         let fed = self.feed.as_deref().map_or(0, Feed::in_flight);
-        self.sent + self.releasing.len() + fed < self.size && out.len() < self.outbound_bytes
+        self.inflight.len() + self.releasing.len() + fed < self.size && out.len() < self.outbound_bytes
     }
 
     /// Whether a new message may be sent at once: no older one waits.
     pub fn idle(&self) -> bool {
-        self.queue.is_empty() && self.sent == self.inflight.len()
-    }
-
-    /// Whether the head of the queue is the next message to send.
-    pub fn idle_but_for_queue(&self) -> bool {
-        !self.queue.is_empty() && self.sent == self.inflight.len()
+        self.queue.is_empty()
     }
 
     /// Whether the queue has room for another message of this size.
@@ -144,7 +120,6 @@ impl SendWindow {
     pub fn begin(&mut self, qos: QoS, kept: Option<Box<Kept>>) -> PacketId {
         let id = self.take_id();
         self.inflight.push_back(Inflight { id, qos, kept });
-        self.sent += 1;
         id
     }
 
@@ -177,32 +152,7 @@ impl SendWindow {
         }
         // Clients acknowledge in order (MQTT-4.6.0-2, MQTT-4.6.0-3), so it is usually the first.
         let at = self.inflight.iter().position(|entry| entry.id == id)?;
-        self.sent -= usize::from(at < self.sent);
         self.inflight.remove(at)
-    }
-
-    /// The identifier that the next publish tries first.
-    pub fn next_id(&self) -> PacketId {
-        self.next
-    }
-
-    /// Continues with the state that the session had elsewhere.
-    pub fn adopt(
-        &mut self,
-        inflight: VecDeque<Inflight>,
-        releasing: VecDeque<PacketId>,
-        next: PacketId,
-        queue: VecDeque<Kept>,
-    ) {
-        self.queued_bytes = queue.iter().map(|kept| kept.message.size()).sum();
-        (self.sent, self.clear) = (0, 0);
-        (self.inflight, self.next) = (inflight, next);
-        (self.releasing, self.queue) = (Rare::from_iter(releasing), Rare::from_iter(queue));
-    }
-
-    /// Removes the publish that would be sent again next over this connection. It counts as delivered.
-    pub fn skip(&mut self) {
-        self.inflight.remove(self.sent);
     }
 
     /// The next free identifier. Identifiers are used in a ring that is larger than the window, so the search ends. It
@@ -290,6 +240,6 @@ mod tests {
         assert!(w.acknowledge(b).is_none());
         assert!(w.open(&out));
         assert!(w.acknowledge(a).is_some());
-        assert_eq!((w.sent, w.inflight.len()), (0, 0));
+        assert!(w.inflight.is_empty());
     }
 }

@@ -1,8 +1,9 @@
 //! News about the claims of connections.
 
-use rookery_base::ids::{BrokerId, ClientId, Epoch, Nonce, SessionId};
+use rookery_base::ids::{BrokerId, ClientId, Epoch, Nonce};
 
 use super::{QueueState, SessionGrant, Subscription};
+use crate::Refusal;
 
 /// News about a connection's claim.
 #[expect(missing_docs, reason = "the fields of a variant are told in its line")]
@@ -26,8 +27,6 @@ pub enum ClaimEvent {
     Resumed { nonce: Nonce, subscriptions: Vec<Subscription>, queue: Box<QueueState> },
     /// The result of `Sessions::progress`: whether the shard has stored the connection's oldest unanswered report.
     Progressed { nonce: Nonce, stored: bool },
-    /// The session has ended, or another worker has taken it over. Delete what this worker keeps of it.
-    Discard { broker: BrokerId, client: ClientId, session: SessionId },
 }
 
 /// Why a claim was refused.
@@ -45,4 +44,18 @@ pub enum ClaimRefusal {
     EventsBehind,
     /// Another identity has a connection or a session with this client ID.
     OtherOwner,
+}
+
+impl From<Refusal> for ClaimRefusal {
+    fn from(why: Refusal) -> Self {
+        match why {
+            // `Outdated` reaches no worker: the node repeats the claim.
+            Refusal::Superseded | Refusal::Outdated => Self::Superseded,
+            Refusal::OtherOwner => Self::OtherOwner,
+            Refusal::TooFast => Self::TooFast,
+            Refusal::Expired => Self::Unavailable,
+            Refusal::QuotaExceeded => Self::QuotaExceeded,
+            Refusal::EventsBehind => Self::EventsBehind,
+        }
+    }
 }

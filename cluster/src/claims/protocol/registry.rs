@@ -20,8 +20,8 @@ use rookery_base::ids::{Epoch, Incarnation, Nonce, WorkerId};
 use rookery_shard::worker_api::{ClaimEvent, ClaimRefusal, ClaimRequest, Leave, SessionGrant};
 use rookery_shard::{ClaimKey, Claimant, Proposal, Refusal, Resumption};
 
+use self::actions::post_refusal;
 pub use self::actions::{Action, GivenUp, Purpose, Request};
-use self::actions::{post_refusal, refusal};
 use self::pending::{PendingClaim, PendingClaims};
 use self::renewal::Renewal;
 pub use self::resting::REST;
@@ -279,7 +279,7 @@ impl Registry {
             NoticeKind::Granted { epoch, session } => self.granted(now, notice.key, notice.to, epoch, session),
             NoticeKind::Revoked { epoch } => self.revoked(notice.key, notice.to, epoch),
             NoticeKind::Refused(Refusal::Outdated) => self.claim_again(now, notice.to),
-            NoticeKind::Refused(why) => self.refuse(notice.to, refusal(why)),
+            NoticeKind::Refused(why) => self.refuse(notice.to, why.into()),
         };
         self.with_timer(actions)
     }

@@ -87,7 +87,7 @@ impl Running {
                     self.end(most, DRAINED);
                     answer(self.tasks.len());
                 }
-                Mail::Stop(how) => stop = Some(how.reason),
+                Mail::Stop { reason } => stop = Some(reason),
                 _ => {}
             }
         }

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rookery_base::ids::{CellId, Incarnation, WorkerId};
-use rookery_broker::{Accountant, Mail, Worker, WorkerConfig};
+use rookery_broker::{Accountant, Worker, WorkerConfig};
 use rookery_cluster::feeds::{Feeds, FeedsConfig};
 use rookery_cluster::forward::{Forward, ForwardConfig};
 use rookery_cluster::leases::driver::LeaseStatus;
@@ -162,14 +162,12 @@ impl Node {
         let accountant = Arc::new(self.accountant.sibling());
         let feeds = services.feeds.get_or_init(|| self.feeds(services, &forward, incarnation));
         services.sessions.attach_feeds(feeds.clone());
-        for mailbox in mailboxes {
-            mailbox.post(Mail::ShardQueues(Box::new(feeds.clone())));
-        }
         let workers = (0..mailboxes.len() as u16).map(|id| {
             self.host.worker(WorkerConfig {
                 id: WorkerId(id),
                 incarnation,
                 services: services.clone(),
+                sharding: Arc::new(feeds.clone()),
                 mailboxes: mailboxes.to_vec(),
                 clock: self.clock.clone(),
                 seed,

@@ -18,7 +18,7 @@ use rookery_broker::core::{
     Admitted, AuthRequest, Bulletin, ConnKey, HookMessage, IngestBatch, Passed, Quota, Refusal, View,
 };
 use rookery_broker::transport::Incoming;
-use rookery_broker::{Answer, Mail, Mailbox, Services, SharedQuota};
+use rookery_broker::{Mail, Mailbox, Services, SharedQuota};
 use rookery_cluster::claims::{Claims, LocalShards};
 use rookery_cluster::control::{
     AppliedPort, ControlService, SharedControl, SharedMeta, StatusPort, SubscribersPort, subscribers_elsewhere,
@@ -33,8 +33,7 @@ use rookery_proto::control::{ClientsRequest, ClientsResponse};
 use rookery_query::Queries;
 use rookery_shard::Progress;
 use rookery_shard::worker_api::{
-    ClaimRequest, EventsPublished, FeedPort, Home, KeptSession, Leave, Need, Replicas, Report, Run, SendError,
-    SessionAsked, SubscriptionChanges,
+    ClaimRequest, EventsPublished, FeedPort, Leave, Need, Replicas, Report, Run, SendError, SubscriptionChanges,
 };
 use rookery_storage::retained::Time;
 use rookery_storage::retained::store::Store;
@@ -256,7 +255,7 @@ impl Services for NodeServices {
         self.sessions.persist(changes);
     }
 
-    fn recall(self: Arc<Self>, _: WorkerId, broker: BrokerId, client: ClientId, nonce: Nonce) {
+    fn recall(&self, broker: BrokerId, client: ClientId, nonce: Nonce) {
         self.sessions.recall(broker, client, nonce);
     }
 
@@ -267,10 +266,6 @@ impl Services for NodeServices {
     fn progress(&self, nonce: Nonce, epoch: Epoch, progress: Progress) {
         self.sessions.progress(nonce, epoch, progress);
     }
-
-    fn find_ended(&self, _: WorkerId, _: Vec<KeptSession>) {}
-
-    fn fetch(self: Arc<Self>, _: WorkerId, _: Home, _: SessionAsked, _: Answer) {}
 
     fn store(&self) -> Option<Store> {
         Some(self.store.clone())

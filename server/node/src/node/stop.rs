@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use rookery_base::ids::CellId;
+use rookery_broker::Mail;
 use rookery_broker::mqtt::codec::ReasonCode;
-use rookery_broker::{Mail, Stop};
 use rookery_cluster::placement;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -32,7 +32,7 @@ impl Node {
             api.close().await;
         }
         self.client_ports.get().into_iter().for_each(|ports| ports.listeners.stop_accepting());
-        self.cells.proxy.mailbox.post(Mail::Stop(Stop { reason: reason_of(end), save: None }));
+        self.cells.proxy.mailbox.post(Mail::Stop { reason: reason_of(end) });
         let mut running = Vec::from_iter(running.into_iter().flatten());
         // The home comes first. A node that is being removed reaches no peer once its lease of the cluster has ended.
         for running in running.iter_mut().rev() {
@@ -79,7 +79,7 @@ impl Node {
             let _ = timeout(REPORTED_WITHIN, disconnect_all(services, reason_of(end))).await;
         }
         for worker in &*workers {
-            worker.mailbox().post(Mail::Stop(Stop { reason: reason_of(end), save: None }));
+            worker.mailbox().post(Mail::Stop { reason: reason_of(end) });
         }
         for worker in std::mem::take(workers) {
             worker.ended().await;

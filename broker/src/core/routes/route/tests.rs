@@ -128,27 +128,27 @@ fn a_sibling_gets_no_more_than_its_window() {
 fn it_is_drained_once_all_that_came_of_the_broker_is_accepted() {
     let mut d = Route::new(Holder::Peer(NodeId(2)));
     let now = Moment::default();
-    let drain = Waiter::Drain(7);
-    assert!(!d.await_all(B, drain), "nothing came");
+    let claim = Waiter::Claim(7);
+    assert!(!d.await_all(B, claim), "nothing came");
     put(&mut d, b"a");
     assert_eq!(d.next(now).map(|batch| batch.seq), Some(1));
-    assert!(d.await_all(B, drain), "it is on its way");
+    assert!(d.await_all(B, claim), "it is on its way");
     put(&mut d, b"b");
-    let other = Waiter::Drain(8);
+    let other = Waiter::Claim(8);
     assert!(d.await_all(B, other), "it is in no batch yet");
-    assert!(d.await_all(BrokerId(2), Waiter::Drain(9)), "as above: batches are all brokers'");
+    assert!(d.await_all(BrokerId(2), Waiter::Claim(9)), "as above: batches are all brokers'");
     assert_eq!(d.next(now).map(|batch| batch.seq), Some(2));
     let mut done = Vec::new();
     d.accepted(1, |waiter| done.push(waiter));
-    assert_eq!(done, [7, 9].map(Waiter::Drain));
+    assert_eq!(done, [7, 9].map(Waiter::Claim));
     d.accepted(2, |waiter| done.push(waiter));
-    assert_eq!(done, [7, 9, 8].map(Waiter::Drain));
-    assert!(!d.await_all(B, drain));
+    assert_eq!(done, [7, 9, 8].map(Waiter::Claim));
+    assert!(!d.await_all(B, claim));
     put(&mut d, b"c");
-    assert!(d.await_all(B, drain));
+    assert!(d.await_all(B, claim));
     d.expired(|waiter| done.push(waiter));
-    assert_eq!(done[3..], [drain]);
-    assert!(!d.await_all(B, drain), "its next incarnation has had nothing yet");
+    assert_eq!(done[3..], [claim]);
+    assert!(!d.await_all(B, claim), "its next incarnation has had nothing yet");
 }
 
 #[test]

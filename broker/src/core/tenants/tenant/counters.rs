@@ -19,16 +19,6 @@ impl Tenant {
         self.connections -= 1;
     }
 
-    /// A session without a connection begins to be kept.
-    pub fn session_parked(&mut self) {
-        self.parked += 1;
-    }
-
-    /// A session without a connection is removed.
-    pub fn session_unparked(&mut self) {
-        self.parked -= 1;
-    }
-
     /// Whether shared messages wait for another member.
     pub fn has_redeliveries(&self) -> bool {
         !self.redelivery.is_empty()
@@ -84,8 +74,8 @@ impl Tenant {
 
     /// The tenant's figures on this worker.
     pub(in crate::core::tenants) fn figures(&self) -> Figures {
-        let (connected, kept) = (self.connections.into(), self.parked.into());
-        Figures { counts: self.counts.clone(), connected, kept, subscriptions: self.subscriptions }
+        let connected = self.connections.into();
+        Figures { counts: self.counts.clone(), connected, subscriptions: self.subscriptions }
     }
 
     pub(in crate::core::tenants) fn into_counts(self) -> Counts {

@@ -127,18 +127,6 @@ impl Tenant {
         }
     }
 
-    /// Changes the key of a client's subscriptions from `old` to `new`.
-    pub fn rekey<'f>(&mut self, old: ConnKey, new: ConnKey, filters: impl Iterator<Item = &'f Arc<str>>) {
-        for filter in filters {
-            if let Some(group) = self.groups.find(filter) {
-                self.groups.rename(group, old, new);
-            } else if let Some((options, need)) = self.take_subscription(old, filter) {
-                self.index.insert(filter.clone(), Subscriber::Connection(need, new), options);
-            }
-        }
-        self.changed();
-    }
-
     /// The barrier `token` of `filter` ended. `seen`: all workers and live nodes know the filter. Returns `false` if
     /// the barrier is outdated, because its subscriptions have ended.
     pub fn barrier_ended(&mut self, filter: &Arc<str>, token: u64, seen: bool) -> bool {

@@ -1,10 +1,14 @@
-//! Resumed sessions with unfinished work of their earlier connections.
+//! Resumptions that fail, and those that find unfinished work of earlier connections.
 
+use std::num::{NonZeroU16, NonZeroU32};
+
+use rookery_base::ids::SessionId;
+use rookery_base::limits::CLAIM_TIMEOUT;
+use rookery_shard::worker_api::{QueueState, SessionGrant};
 use rookery_storage::retained::Page;
 
 use super::super::retained::{three, world};
 use super::*;
-use crate::mqtt::codec::Unsubscribe;
 
 fn reads(effects: &[Effect]) -> Vec<&str> {
     let mut filters = Vec::new();
@@ -16,69 +20,201 @@ fn reads(effects: &[Effect]) -> Vec<&str> {
     filters
 }
 
+/// A connection that has its claim, and waits for its session.
+fn loading(w: &mut World) -> (ConnKey, Nonce) {
+    let (conn, nonce) = w.claiming_by(durable(false));
+    let session = Some(SessionGrant { id: SessionId(1), present: true, home: None });
+    let granted = ClaimEvent::Granted { broker: B, client: "s".into(), nonce, epoch: Epoch(2), session };
+    assert_eq!(w.step(Input::Claim(granted)), [Effect::Recall { broker: B, client: "s".into(), nonce }]);
+    (conn, nonce)
+}
+
+/// The shard answers with one subscription. Returns the token of its barrier.
+fn loaded(w: &mut World, nonce: Nonce, filter: &str) -> u64 {
+    let resumed =
+        ClaimEvent::Resumed { nonce, subscriptions: vec![(filter.into(), 1)], queue: QueueState::default().into() };
+    let effects = w.step(Input::Claim(resumed));
+    let [Effect::Subscribe { token, .. }] = effects[..] else { panic!("{effects:?}") };
+    token
+}
+
+#[test]
+fn p8_connack_waits_until_all_nodes_know_the_subscriptions() {
+    let mut w = World::new();
+    let (conn, nonce) = loading(&mut w);
+    let token = loaded(&mut w, nonce, "$share/g/t");
+    publish(&mut w, AtLeastOnce, "meanwhile");
+    assert_eq!(got(&mut w, conn), NOTHING);
+    w.step(Input::Barrier { token, seen: true });
+    assert_eq!(got(&mut w, conn), ["session present", "meanwhile"]);
+}
+
+#[test]
+fn a_resumption_that_fails_leaves_the_session_as_it_is() {
+    let failures: [fn(&mut World, Nonce) -> Input<'static>; 4] = [
+        |_, nonce| Input::Claim(ClaimEvent::Recalled { nonce, subscriptions: None }),
+        |w, nonce| Input::Barrier { token: loaded(w, nonce, "t"), seen: false },
+        |w, _| {
+            w.now = w.now + 2 * CLAIM_TIMEOUT;
+            Input::Tick
+        },
+        |w, _| {
+            w.view.revoked.insert("jti-s".into());
+            Input::Recheck { broker: None }
+        },
+    ];
+    for failure in failures {
+        let mut w = World::new();
+        let (conn, nonce) = loading(&mut w);
+        let input = failure(&mut w, nonce);
+        let effects = w.step(input);
+        assert!(
+            matches!(effects[..], [Effect::Release { leave: Leave::NEVER_SERVED, .. }, .., Effect::Close { .. }]),
+            "{effects:?}"
+        );
+        assert_eq!(got(&mut w, conn), ["refused 0x88"]);
+        assert_eq!(w.core.tenants.len(), 0);
+        assert!(w.core.tenants.take_connection(B, 1), "the connection does not count any more");
+    }
+}
+
+#[test]
+fn a_client_that_leaves_before_its_connack_loses_nothing() {
+    let mut w = World::new();
+    away(&mut w, "t");
+    publish(&mut w, AtLeastOnce, "a");
+    let (conn, claim) = w.until_claim(World::admitted("s"), durable(false));
+    let mut effects = vec![Effect::Claim(claim)];
+    effects.extend(w.step(Input::Closed { conn }));
+    w.settle(effects);
+    assert_eq!(resume(&mut w).1, ["a"]);
+}
+
+#[test]
+fn what_was_not_acknowledged_is_sent_again_in_its_order_before_what_waits() {
+    let mut w = World::new();
+    let conn = subscriber(&mut w, "t");
+    for (qos, payload) in [(AtLeastOnce, "1"), (ExactlyOnce, "2"), (AtLeastOnce, "3"), (ExactlyOnce, "4")] {
+        publish(&mut w, qos, payload);
+    }
+    w.send(conn, &Packet::Pubrec(ack(2)));
+    w.run(Input::Closed { conn });
+    publish(&mut w, AtLeastOnce, "5");
+    publish(&mut w, AtLeastOnce, "6");
+    let mut connect = durable(false);
+    connect.properties.receive_maximum = NonZeroU16::new(2);
+    let (conn, sent) = resume_as(&mut w, World::admitted("s"), connect);
+    assert_eq!(sent, ["pubrel 2", "1 dup"]);
+    w.send(conn, &Packet::Pubcomp(ack(2)));
+    w.send(conn, &Packet::Puback(ack(1)));
+    assert_eq!(got(&mut w, conn), ["3 dup", "4 dup"]);
+    w.send(conn, &Packet::Pubrec(ack(4)));
+    w.send(conn, &Packet::Puback(ack(3)));
+    assert_eq!(got(&mut w, conn), ["pubrel 4", "5"]);
+}
+
+#[test]
+fn what_has_become_too_large_is_counted_and_released() {
+    let mut w = World::new();
+    let conn = subscriber(&mut w, "t");
+    let large = "x".repeat(200);
+    publish(&mut w, ExactlyOnce, &large);
+    publish(&mut w, ExactlyOnce, "small");
+    w.run(Input::Closed { conn });
+    publish(&mut w, ExactlyOnce, &large);
+    let mut connect = durable(false);
+    connect.properties.maximum_packet_size = NonZeroU32::new(100);
+    assert_eq!(resume_as(&mut w, World::admitted("s"), connect).1, ["small dup", "pubrel 1"]);
+    assert_eq!(w.core.stats.dropped[&DropReason::Subscriber(Dropped::TooLarge)], 2);
+}
+
+/// The messages were queued while the old token allowed them.
+#[test]
+fn a_session_is_given_nothing_that_its_new_token_does_not_allow() {
+    let mut w = World::new();
+    let conn = subscriber(&mut w, "t");
+    subscribe(&mut w, conn, "news", AtLeastOnce);
+    publish(&mut w, AtLeastOnce, "sent before");
+    publish(&mut w, ExactlyOnce, "needs a release");
+    w.run(Input::Closed { conn });
+    publish(&mut w, AtLeastOnce, "waits");
+    post(&mut w, Publish { topic: "news".into(), ..message(AtLeastOnce, "for it") });
+    assert_eq!(resume_as(&mut w, only_news(), durable(false)).1, ["for it", "pubrel 2"]);
+    assert_eq!(w.core.stats.dropped[&DropReason::Subscriber(Dropped::Forbidden)], 3);
+    assert_eq!(in_shard(&w, "s").expect("it is kept").subscriptions, [("news".into(), 1)]);
+}
+
 /// The connection ends after the first page of retained messages was requested, and before the SUBACK for another
 /// filter.
 #[test]
 fn retained_messages_that_had_yet_to_come_come_over_the_next_connection() {
     let mut w = world(three());
-    let (conn, nonce) = first(&mut w);
-    subscribe(&mut w, conn, nonce, "t");
+    let conn = subscriber(&mut w, "t");
     assert_eq!(reads(&w.flush()), ["t"]);
-    w.subscribe(conn, "u", QoS::AtLeastOnce);
-    w.step(Input::Closed { conn });
-    let Fetched::Described(filters) = ask(&mut w, &asked(false, 2)) else { panic!("it is kept") };
-    let (conn, nonce) = w.claiming_by(durable(false));
-    let home = Some(here(&w));
-    w.step(granted(nonce, 2, true, home));
-    assert!(connack(&mut w, conn));
+    let mut effects = w.subscribe(conn, "u", AtLeastOnce);
+    effects.extend(w.step(Input::Closed { conn }));
+    w.settle(effects);
+    let (conn, _) = w.connecting_as(World::admitted("s"), durable(false));
     assert_eq!(reads(&w.flush()), ["t"], "one at a time");
-    w.step(Input::Retained { conn, filter: "t", page: Page::default() });
-    assert_eq!(reads(&w.flush()), ["u"]);
-
-    let mut new = world(three());
-    new.core.worker = WorkerId(1);
-    let (conn, nonce) = new.claiming_by(durable(false));
-    new.step(granted(nonce, 2, true, home));
-    let effects = new.step(Input::Fetched { conn, reply: Fetched::Described(filters) });
-    for effect in effects {
-        let Effect::Subscribe { token, .. } = effect else { panic!("{effect:?}") };
-        new.step(Input::Barrier { token, seen: true });
-    }
-    new.step(Input::Fetched { conn, reply: Fetched::Gone });
-    assert!(connack(&mut new, conn));
-    assert_eq!(reads(&new.flush()), ["t"], "also where the session moves to");
+    assert_eq!(reads(&w.run(Input::Retained { conn, filter: "t", page: Page::default() })), ["u"]);
+    w.connecting_as(World::admitted("s"), durable(false));
+    assert_eq!(reads(&w.flush()), ["u"], "the first filter is done");
 }
 
-/// MQTT 3.1.1 has no Receive Maximum: if a client publishes too much, the core stops reading. Publishes of an earlier
-/// connection are never acknowledged, and must not block the next connection for ever.
 #[test]
-fn a_publisher_goes_on_when_what_it_published_before_is_accepted() {
+fn p6_a_publish_that_was_not_released_is_known_at_the_next_connection() {
     let mut w = World::new();
     w.peer_wants("t");
-    let connect = || Connect { version: Version::V311, ..durable(false) };
-    let (conn, nonce) = w.claiming_by(connect());
-    w.step(granted(nonce, 1, false, None));
+    let (conn, _) = first(&mut w);
+    let publish = |dup| Packet::Publish(Box::new(Publish { dup, ..message(ExactlyOnce, "x") }));
+    assert_eq!(batches(&w.send(conn, &publish(false))), [(1, 1)]);
+    w.run(Input::Closed { conn });
+    let (conn, _) = w.connecting_as(World::admitted("s"), durable(false));
+    assert_eq!(got(&mut w, conn), NOTHING, "the peer has yet to accept the message");
+    w.run(Input::Accepted { from: PEER, through: 1 });
+    assert_eq!(w.send(conn, &publish(true)), []);
+    assert_eq!(got(&mut w, conn), ["session present", "pubrec"]);
+}
+
+#[test]
+fn p6_a_publish_that_is_repeated_after_its_node_has_died_is_queued_once() {
+    let mut w = World::new();
+    away(&mut w, "t");
+    let connect = Connect { client_id: "q".into(), ..durable(false) };
+    let publish = |payload, dup| Packet::Publish(Box::new(Publish { dup, ..message(ExactlyOnce, payload) }));
+    let (conn, _) = w.connecting_as(World::admitted("q"), connect.clone());
+    w.send(conn, &publish("a", false));
+    w.fail_over();
+    let (conn, _) = resume_as(&mut w, World::admitted("q"), connect);
+    w.send(conn, &publish("a", true));
+    w.send(conn, &Packet::Pubrel(ack(5)));
+    w.send(conn, &publish("b", false));
+    assert_eq!(got(&mut w, conn), ["pubrec", "pubcomp", "pubrec"]);
+    assert_eq!(resume(&mut w).1, ["a", "b"]);
+}
+
+/// MQTT 3.1.1 has no Receive Maximum: if a client publishes too much, the core stops reading.
+#[test]
+fn what_an_earlier_connection_is_owed_neither_blocks_nor_ends_the_next_one() {
+    let mut w = World::new();
+    w.peer_wants("t");
+    let connect = Connect { version: Version::V311, ..durable(false) };
+    let (conn, _) = w.connecting_as(World::admitted("s"), connect.clone());
     for n in 1..=Settings::default().receive_maximum {
-        let publish =
-            Publish { topic: "t".into(), qos: QoS::AtLeastOnce, packet_id: Some(id(n)), ..Publish::default() };
+        let publish = Publish { packet_id: Some(id(n)), ..message(AtLeastOnce, "x") };
         w.packet(conn, Version::V311, &Packet::Publish(Box::new(publish)));
     }
     assert!(!w.core.wants_read(conn));
-    let sent = batches(&w.flush());
-    w.step(Input::Closed { conn });
-    let (conn, nonce) = w.claiming_by(connect());
-    let home = Some(here(&w));
-    w.step(granted(nonce, 2, true, home));
-    assert!(!w.core.wants_read(conn));
-    let mut woken = Vec::new();
-    w.core.take_dirty(&mut woken);
-    woken.clear();
-    w.step(Input::Accepted { from: PEER, through: sent.last().expect("a batch").0 });
-    w.core.take_dirty(&mut woken);
-    assert!(w.core.wants_read(conn) && woken.contains(&conn), "somebody must look at its socket again");
+    w.run(Input::Closed { conn });
+    let (conn, _) = w.connecting_as(World::admitted("s"), connect);
+    w.pass(Duration::from_secs(1));
+    w.pass(PUBLISH_TIMEOUT);
+    w.run(Input::Accepted { from: PEER, through: 1 });
+    assert!(matches!(&w.sent(conn, Version::V311)[..], [Packet::Connack(it)] if it.session_present));
+    assert!(w.core.wants_read(conn));
 }
 
-/// No connection waits for the barrier any more, but the subscription remains.
+/// No connection waits for the barrier any more.
 #[test]
 fn whoever_subscribes_after_a_failed_barrier_has_the_others_told_again() {
     let mut w = World::new();
@@ -110,18 +246,4 @@ fn an_identifier_that_waits_for_its_answer_is_not_taken_again() {
         };
         assert_eq!(w.sent(conn, Version::V5), [disconnect(ReasonCode::PROTOCOL_ERROR)]);
     }
-}
-
-/// Without space for a copy, a lost answer would mean a lost queue.
-#[test]
-fn a_state_of_which_no_copy_can_be_kept_is_not_given() {
-    let mut w = World::new();
-    let (conn, nonce) = first(&mut w);
-    subscribe(&mut w, conn, nonce, "t");
-    w.step(Input::Closed { conn });
-    w.core.moves.fill_given(w.now);
-    assert_eq!(ask(&mut w, &asked(true, 2)), Fetched::Unreachable);
-    assert!(matches!(ask(&mut w, &asked(false, 2)), Fetched::Described(_)), "it is still here");
-    w.now = w.now + Duration::from_secs(31);
-    assert!(matches!(ask(&mut w, &asked(true, 2)), Fetched::State(_)), "older copies have made room");
 }

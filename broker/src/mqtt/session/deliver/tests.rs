@@ -142,53 +142,6 @@ fn a_handshake_at_qos_2_occupies_the_window_until_pubcomp() {
 }
 
 #[test]
-fn what_was_not_acknowledged_is_sent_again_in_its_order_before_what_waits() {
-    let mut s = session(|_, settings| settings.send_maximum = 4);
-    s.window.keeps = true;
-    let (mut out, now) = (OutBuffer::default(), Moment::default());
-    for n in 1..=6 {
-        deliver_twice(&mut s, &mut out, &numbered(n));
-    }
-    assert_eq!(sent_any(&mut out).len(), 4);
-    let ack = |id| Ack::new(PacketId::new(id).expect("not zero"), ReasonCode::SUCCESS);
-    s.on_pubrec(now, &mut out, &ack(2)).expect("goes on");
-    sent_any(&mut out);
-    // A further connection, with a window of two.
-    let mut connect = Connect::new(Version::V5, "c");
-    connect.properties.receive_maximum = std::num::NonZeroU16::new(2);
-    s.window.reconnect(&connect, &Settings::default());
-    s.resume(now, &mut out).expect("goes on");
-    assert_eq!(sent_any(&mut out), [(2, false, "pubrel 0".into()), (1, true, "1".into())]);
-    s.on_pubcomp(now, &mut out, ack(2).packet_id).expect("goes on");
-    s.on_puback(now, &mut out, ack(1).packet_id).expect("goes on");
-    assert_eq!(sent_any(&mut out), [(3, true, "3".into()), (4, true, "4".into())]);
-    s.on_pubrec(now, &mut out, &ack(4)).expect("goes on");
-    s.on_puback(now, &mut out, ack(3).packet_id).expect("goes on");
-    assert_eq!(sent_any(&mut out), [(4, false, "pubrel 0".into()), (5, false, "5".into())]);
-    assert_eq!(s.queued_bytes(), 2, "topic and payload of the sixth");
-}
-
-/// The next connection accepts only smaller packets.
-#[test]
-fn what_has_become_too_large_is_counted_and_released() {
-    let mut s = session(|_, settings| settings.send_maximum = 2);
-    s.window.keeps = true;
-    let (mut out, now) = (OutBuffer::default(), Moment::default());
-    let large = publish(|p| (p.payload, p.qos) = ("x".repeat(100).into(), QoS::ExactlyOnce));
-    for bytes in [&large, &numbered(2), &large] {
-        deliver_twice(&mut s, &mut out, bytes);
-    }
-    assert_eq!(sent_any(&mut out).len(), 2);
-    let mut connect = Connect::new(Version::V5, "c");
-    connect.properties.maximum_packet_size = NonZeroU32::new(50);
-    s.window.sent = 0;
-    s.window.reconnect(&connect, &Settings::default());
-    s.resume(now, &mut out).expect("goes on");
-    assert_eq!(sent_any(&mut out), [(1, false, "pubrel 0".into()), (2, true, "2".into())]);
-    assert_eq!((s.take_unsent().len(), s.take_unsent().len()), (2, 0));
-}
-
-#[test]
 fn topic_aliases_are_used_where_the_client_takes_them() {
     let mut s = session(|connect, _| connect.properties.topic_alias_maximum = Some(1));
     let mut out = OutBuffer::default();

@@ -3,7 +3,7 @@
 use rookery_base::clock::Moment;
 use rookery_base::ids::{Epoch, GroupId, Incarnation, Nonce, WorkerId};
 use rookery_shard::worker_api::{ClaimEvent, ClaimRefusal};
-use rookery_shard::{ClaimKey, Claimant, Proposal, Refusal, Ticket};
+use rookery_shard::{ClaimKey, Claimant, Proposal, Ticket};
 
 use crate::claims::protocol::stream::Urgency;
 
@@ -93,17 +93,4 @@ pub(super) fn abandon(key: ClaimKey, by: Claimant) -> Action {
 pub(super) fn post_refusal(key: ClaimKey, nonce: Nonce, worker: WorkerId, why: ClaimRefusal) -> Action {
     let ClaimKey { broker, client } = key;
     Action::Post(worker, ClaimEvent::Refused { broker, client, nonce, why })
-}
-
-/// The refusal that a worker gets for one of a shard.
-pub(super) fn refusal(why: Refusal) -> ClaimRefusal {
-    match why {
-        // `Outdated` reaches no worker: the node repeats the claim.
-        Refusal::Superseded | Refusal::Outdated => ClaimRefusal::Superseded,
-        Refusal::OtherOwner => ClaimRefusal::OtherOwner,
-        Refusal::TooFast => ClaimRefusal::TooFast,
-        Refusal::Expired => ClaimRefusal::Unavailable,
-        Refusal::QuotaExceeded => ClaimRefusal::QuotaExceeded,
-        Refusal::EventsBehind => ClaimRefusal::EventsBehind,
-    }
 }

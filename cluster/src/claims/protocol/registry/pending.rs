@@ -12,7 +12,7 @@ use rookery_shard::worker_api::{ClaimRefusal, ClaimWill, Ownership};
 use rookery_shard::{ClaimKey, Claimant, Outcome, Proposal, Refusal, Ticket, Will};
 use tracing::{debug, error};
 
-use super::actions::{abandon, refusal};
+use super::actions::abandon;
 use super::{Action, Claim, Connection, GivenUp, MIN_PENDING, Purpose, Registry, Request};
 use crate::claims::protocol::stream::{Answer, Urgency};
 
@@ -169,7 +169,7 @@ impl Registry {
             }
             Ok(Outcome::Refused(why)) => {
                 self.stats.sessions_refused += u64::from(why == Refusal::QuotaExceeded);
-                return self.refuse(by, refusal(why));
+                return self.refuse(by, why.into());
             }
             Ok(Outcome::Waiting { .. } | Outcome::Done | Outcome::Subscriptions { .. }) => {
                 let Some(claim) = self.pending_claim(by) else {

@@ -9,47 +9,21 @@ mod rows;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::BytesMut;
-use rookery_base::clock::{Moment, UnixMillis};
-use rookery_base::ids::{BrokerId, Epoch, Incarnation, IncarnationNumber, NodeId, WorkerId};
+use rookery_base::clock::UnixMillis;
+use rookery_base::ids::{BrokerId, NodeId};
 use rookery_base::topics::Acl;
-use rookery_broker::core::{Admitted, ConnKey, Core, Effect, Input, Principal, Settings, Transport, View};
+use rookery_broker::core::{Admitted, ConnKey, Effect, Input, Principal, Transport};
 use rookery_broker::mqtt::codec::{
-    Ack, Connack, Connect, Disconnect, Packet, PacketId, Publish, ReasonCode, Sender, Subscribe, SubscribeFilter,
-    Version, decode, encode, split,
+    Ack, Connack, Connect, Disconnect, Packet, PacketId, Publish, ReasonCode, Subscribe, SubscribeFilter, Version,
 };
+use rookery_broker::testing::{BROKER as B, Rig};
 use rookery_metadata::Preset;
-use rookery_shard::worker_api::{ClaimEvent, SessionGrant, SubscriptionChanges};
 
 use super::*;
 
-const B: BrokerId = BrokerId(9);
-
-struct Sight;
-
-impl View for Sight {
-    fn serving_until(&self) -> Moment {
-        Moment(Duration::from_secs(1 << 30))
-    }
-    fn elsewhere(&self, _: Transport) -> Option<String> {
-        None
-    }
-
-    fn wall(&self) -> UnixMillis {
-        UnixMillis(1)
-    }
-    fn admits(&self, _: &Admitted) -> Result<(), ReasonCode> {
-        Ok(())
-    }
-    fn settings(&self, _: BrokerId) -> Option<Arc<Settings>> {
-        None
-    }
-}
-
 /// One worker, and the limits of its broker.
 struct World {
-    core: Core,
-    now: Moment,
+    rig: Rig,
     limits: BrokerLimits,
     acl: Acl,
     /// How many subscribers every filter has on other nodes; `None` if they do not answer.
@@ -64,18 +38,7 @@ fn id(n: u16) -> PacketId {
 
 impl World {
     fn new(limits: BrokerLimits) -> Self {
-        let incarnation = Incarnation { node: NodeId(1), number: IncarnationNumber(1) };
-        let core = Core::new(WorkerId(0), incarnation, 7);
-        let mut world = Self {
-            core,
-            now: Moment(Duration::from_secs(100)),
-            limits,
-            acl: Acl::all(),
-            elsewhere: Some(0),
-            answers: true,
-        };
-        world.step(Input::InterestComplete);
-        world
+        Self { rig: Rig::default(), limits, acl: Acl::all(), elsewhere: Some(0), answers: true }
     }
 
     fn beta() -> Self {
@@ -92,84 +55,47 @@ impl World {
         Self::new(BrokerLimits::of(Preset::Standard).with(&changes).unwrap())
     }
 
-    fn step(&mut self, input: Input<'_>) -> Vec<Effect> {
-        let mut out = Vec::new();
-        self.core.step(self.now, input, &Sight, &mut out);
-        for effect in &out {
-            match *effect {
-                Effect::CountSubscribers { conn, ref filters, .. } if self.answers => {
-                    let elsewhere = self.elsewhere.map(|each| vec![each; filters.len()]);
-                    self.step(Input::Counted { conn, elsewhere });
-                }
-                Effect::Subscribe { token, .. } => drop(self.step(Input::Barrier { token, seen: true })),
-                Effect::Persist(SubscriptionChanges { nonce, token, .. }) => {
-                    self.step(Input::Claim(ClaimEvent::Persisted { nonce, token, stored: true }));
-                }
-                _ => {}
+    fn step(&mut self, input: Input<'_>) {
+        let effects = self.rig.step(input);
+        self.settle(effects);
+    }
+
+    /// Lets the shard answer, and answers for the other nodes.
+    fn settle(&mut self, effects: Vec<Effect>) {
+        for effect in self.rig.settle(effects) {
+            if let Effect::CountSubscribers { conn, filters, .. } = effect
+                && self.answers
+            {
+                let elsewhere = self.elsewhere.map(|each| vec![each; filters.len()]);
+                self.step(Input::Counted { conn, elsewhere });
             }
         }
-        out
     }
 
     fn pass(&mut self, ms: u64) {
-        self.now = self.now + Duration::from_millis(ms);
-        self.step(Input::Tick);
+        let effects = self.rig.pass(Duration::from_millis(ms));
+        self.settle(effects);
     }
 
     fn send(&mut self, conn: ConnKey, version: Version, packet: Packet) {
-        let mut bytes = BytesMut::new();
-        encode(&packet, version, &mut bytes).unwrap();
-        self.step(Input::Read { conn, bytes: &bytes });
+        let effects = self.rig.packet(conn, version, &packet);
+        self.settle(effects);
     }
 
     /// What the server has sent since the last call, and whether it closed the connection.
     fn got(&mut self, conn: ConnKey, version: Version) -> (Vec<Packet>, bool) {
-        let bytes = self.core.outbound(conn).map(|out| out.take()).unwrap_or_default();
-        let (mut rest, mut all) = (&bytes[..], Vec::new());
-        while let Some(frame) = split(rest, usize::MAX).unwrap() {
-            let packet = decode(Some(version), Sender::Server, frame.first_byte, frame.body(rest)).unwrap();
-            all.push(packet.unexplained());
-            rest = &rest[frame.total..];
-        }
-        (all, self.core.closing(conn))
-    }
-
-    fn open(&mut self, connect: Connect) -> ConnKey {
-        let conn = self.core.open(self.now, ([127, 0, 0, 1], 9).into(), None, Transport::Tls);
-        self.send(conn, connect.version, Packet::Connect(Box::new(connect)));
-        conn
-    }
-
-    fn authenticated(&mut self, conn: ConnKey, client: &str) -> Vec<Effect> {
-        let admitted = Admitted {
-            broker: B,
-            client: client.into(),
-            jti: "j".into(),
-            subject: None,
-            principal: Principal::Token("k".into()),
-            expires: None,
-            acl: Arc::new(self.acl.clone()),
-            settings: Arc::new(settings(&self.limits)),
-            certificate: None,
-            ownership: Default::default(),
-        };
-        self.step(Input::Authenticated { conn, result: Ok(admitted) })
+        (self.rig.sent(conn, version), self.rig.core.closing(conn))
     }
 
     /// Connects with a token for `client`.
     fn connect_as(&mut self, client: &str, connect: Connect) -> (ConnKey, Connack) {
-        self.connect_to(client, connect, None)
-    }
-
-    /// Connects, with a session that outlives the connection if `session` is set.
-    fn connect_to(&mut self, client: &str, connect: Connect, session: Option<SessionGrant>) -> (ConnKey, Connack) {
         let version = connect.version;
-        let conn = self.open(connect);
-        let effects = self.authenticated(conn, client);
-        if let Some(Effect::Claim(claim)) = effects.into_iter().next() {
-            let (client, nonce, epoch) = (claim.client, claim.nonce, Epoch(u64::from(conn.generation)));
-            self.step(Input::Claim(ClaimEvent::Granted { broker: B, client, nonce, epoch, session }));
-        }
+        let conn = self.rig.open();
+        self.send(conn, version, Packet::Connect(Box::new(connect)));
+        let mut admitted =
+            Admitted::new(B, client.into(), Principal::Token("k".into()), Arc::new(settings(&self.limits)));
+        admitted.acl = Arc::new(self.acl.clone());
+        self.step(Input::Authenticated { conn, result: Ok(admitted) });
         match self.got(conn, version).0.into_iter().next() {
             Some(Packet::Connack(connack)) => (conn, *connack),
             other => panic!("{other:?}"),

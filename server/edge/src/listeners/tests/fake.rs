@@ -10,14 +10,13 @@ use rookery_base::clock::{Clock, Moment, SystemClock, UnixMillis};
 use rookery_base::ids::{BrokerId, ClientId, Epoch, NodeId, Nonce, WorkerId};
 use rookery_broker::budgets::Budgets;
 use rookery_broker::core::{
-    Admitted, AuthRequest, Bulletin, ConnKey, Fetched, HookMessage, Principal, Quota, Settings, Tally, Transport,
-    Verdict, View,
+    Admitted, AuthRequest, Bulletin, ConnKey, HookMessage, Principal, Quota, Settings, Tally, Transport, Verdict, View,
 };
 use rookery_broker::mqtt::codec::ReasonCode;
-use rookery_broker::{Answer, Mail, Mailbox, Services};
+use rookery_broker::{Mail, Mailbox, Services};
 use rookery_shard::worker_api::{
-    ClaimEvent, ClaimRequest, ClusterEvent, Holder, Home, InterestChange, KeptSession, Leave, Need, Replicas, Run,
-    SendError, SessionAsked, SubscriptionChanges,
+    ClaimEvent, ClaimRequest, ClusterEvent, Holder, InterestChange, Leave, Need, Replicas, Run, SendError,
+    SubscriptionChanges,
 };
 use rookery_storage::retained::store::Store;
 
@@ -237,12 +236,7 @@ impl Services for Fake {
 
     fn persist(&self, _: SubscriptionChanges) {}
 
-    fn recall(self: Arc<Self>, _: WorkerId, _: BrokerId, _: ClientId, _: Nonce) {}
-    fn find_ended(&self, _: WorkerId, _: Vec<KeptSession>) {}
-
-    fn fetch(self: Arc<Self>, _: WorkerId, _: Home, _: SessionAsked, answer: Answer) {
-        answer(Fetched::Gone);
-    }
+    fn recall(&self, _: BrokerId, _: ClientId, _: Nonce) {}
 
     fn report(&self, _: Nonce, _: rookery_shard::worker_api::Report) {}
 

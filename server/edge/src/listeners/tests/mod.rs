@@ -25,7 +25,8 @@ use rookery_base::ids::{ClusterId, Incarnation, IncarnationNumber, NodeId, Worke
 use rookery_base::rng::SystemRng;
 use rookery_broker::core::{Settings, Stats};
 use rookery_broker::mqtt::codec::{Connect, Packet, Publish, ReasonCode, Version, encode};
-use rookery_broker::{Accountant, Mail, Stop, Worker, WorkerConfig};
+use rookery_broker::testing::OneShard;
+use rookery_broker::{Accountant, Mail, Worker, WorkerConfig};
 use rookery_net::Stream;
 use rookery_net::pki::{ClusterCa, DynamicResolver, NameVerdict};
 use rookery_shard::worker_api::ClusterEvent;
@@ -130,6 +131,7 @@ impl World {
                 id: WorkerId(id),
                 incarnation: Incarnation { node: NodeId(1), number: IncarnationNumber(1) },
                 services: fake.clone(),
+                sharding: Arc::new(OneShard::default()),
                 mailboxes: mailboxes.clone(),
                 clock: Arc::new(SystemClock),
                 seed: 7,
@@ -137,6 +139,7 @@ impl World {
                 progress: Arc::new(AtomicU64::new(0)),
             };
             let worker = start_worker(config);
+            worker.mailbox().post(Mail::Cluster(ClusterEvent::Feed(OneShard::filters(Vec::new()))));
             worker.mailbox().post(Mail::Cluster(ClusterEvent::InterestComplete(true)));
             worker
         };
@@ -211,7 +214,7 @@ impl World {
 impl Drop for World {
     fn drop(&mut self) {
         for worker in &self.workers {
-            worker.mailbox().post(Mail::Stop(Stop { reason: ReasonCode::SERVER_SHUTTING_DOWN, save: None }));
+            worker.mailbox().post(Mail::Stop { reason: ReasonCode::SERVER_SHUTTING_DOWN });
         }
         self.workers.drain(..).for_each(Worker::join);
     }

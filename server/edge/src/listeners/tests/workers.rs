@@ -278,7 +278,7 @@ async fn a_stopping_worker_says_so_to_its_clients() {
     for transport in ALL {
         clients.push(world.connect(transport, &format!("{transport:?}")).await);
     }
-    world.workers[0].mailbox().post(Mail::Stop(Stop { reason: ReasonCode::SERVER_SHUTTING_DOWN, save: None }));
+    world.workers[0].mailbox().post(Mail::Stop { reason: ReasonCode::SERVER_SHUTTING_DOWN });
     for mut client in clients {
         match within(client.next()).await {
             Err(ClientError::Disconnected { reason, .. }) => assert_eq!(reason, ReasonCode::SERVER_SHUTTING_DOWN),

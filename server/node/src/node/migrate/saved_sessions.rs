@@ -7,7 +7,7 @@ use rookery_base::blocking::spawn_blocking;
 use rookery_base::clock::UnixMillis;
 use rookery_base::disk::SharedDisk;
 use rookery_base::ids::Incarnation;
-use rookery_broker::import_parts;
+use rookery_broker::migrate::import_parts;
 use rookery_cluster::migrate::{Saved, SavedBy};
 use rookery_shard::ImportPart;
 

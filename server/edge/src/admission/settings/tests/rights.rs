@@ -1,6 +1,5 @@
 //! The token's ACL on publishes, subscriptions and wills.
 
-use rookery_base::ids::SessionId;
 use rookery_broker::mqtt::codec::{MessageProperties, Will};
 
 use super::rows::refused_in_each_way;
@@ -20,7 +19,7 @@ fn publishes() {
     w.subscribe(to, "#", QoS::AtMostOnce);
     refused_in_each_way(&mut w, "up/other/x", ReasonCode::NOT_AUTHORIZED);
     assert_eq!(w.got(to, Version::V5).0, [], "nothing of it was delivered");
-    assert_eq!(w.core.stats.publishes_refused.get(&0x87), Some(&2));
+    assert_eq!(w.rig.core.stats.publishes_refused.get(&0x87), Some(&2));
     let conn = w.v5("p");
     w.publish(conn, Version::V5, "up/p/x", QoS::ExactlyOnce);
     assert_eq!(w.got(conn, Version::V5).0, [Packet::Pubrec(Ack::new(id(7), ReasonCode::SUCCESS))]);
@@ -106,16 +105,15 @@ fn a_will_is_refused_at_connect() {
 #[test]
 fn a_session_that_is_gone_on_with_loses_what_the_newer_token_does_not_allow() {
     let mut w = allowed(&[], &["a", "b"]);
-    let grant = |present| Some(SessionGrant { id: SessionId(1), present, home: None });
     let mut connect = Connect { clean_start: false, ..Connect::new(Version::V5, "p") };
     connect.properties.session_expiry = Some(100);
-    let (conn, _) = w.connect_to("p", connect.clone(), grant(false));
+    let (conn, _) = w.connect_as("p", connect.clone());
     for filter in ["a", "b"] {
         assert_eq!(w.subscribe(conn, filter, QoS::AtMostOnce), Some(ReasonCode::GRANTED_QOS_0));
     }
     w.step(Input::Closed { conn });
     w.acl = Acl::new(&[], &["a".to_owned()], "p").unwrap();
-    let (conn, connack) = w.connect_to("p", connect, grant(true));
+    let (conn, connack) = w.connect_as("p", connect);
     assert!(connack.session_present);
     w.acl = Acl::all();
     let from = w.v5("from");
@@ -124,5 +122,5 @@ fn a_session_that_is_gone_on_with_loses_what_the_newer_token_does_not_allow() {
     }
     let (got, _) = w.got(conn, Version::V5);
     assert!(matches!(&got[..], [Packet::Publish(publish)] if publish.topic == "a"), "{got:?}");
-    assert!(w.core.wants_read(conn));
+    assert!(w.rig.core.wants_read(conn));
 }

@@ -1,6 +1,5 @@
 //! The page "Limits", and limits that are not on that page.
 
-use rookery_base::ids::SessionId;
 use rookery_base::limits::CONNECT_DEADLINE;
 use rookery_broker::core::Watch;
 use rookery_broker::mqtt::codec::Unsubscribe;
@@ -14,14 +13,8 @@ mod subscribers;
 #[test]
 fn connections_per_device() {
     let mut w = World::beta();
-    let conn = w.open(Connect::new(Version::V5, "c"));
-    let effects = w.authenticated(conn, "c");
-    let [Effect::Claim(claim)] = &effects[..] else { panic!("{effects:?}") };
-    let (broker, client, nonce, epoch) = (B, claim.client.clone(), claim.nonce, Epoch(1));
-    let granted = ClaimEvent::Granted { broker, client: client.clone(), nonce, epoch, session: None };
-    w.step(Input::Claim(granted));
-    w.got(conn, Version::V5);
-    w.step(Input::Claim(ClaimEvent::Revoked { broker, client, nonce, epoch }));
+    let conn = w.v5("c");
+    w.v5("c");
     w.ended(conn, ReasonCode::SESSION_TAKEN_OVER);
 }
 
@@ -130,7 +123,7 @@ fn user_names() {
 fn connect_interval() {
     assert_eq!(CONNECT_DEADLINE, Duration::from_secs(10));
     let mut w = World::beta();
-    let conn = w.core.open(w.now, ([127, 0, 0, 1], 9).into(), None, Transport::Tls);
+    let conn = w.rig.core.open(w.rig.now, ([127, 0, 0, 1], 9).into(), None, Transport::Tls);
     w.pass(9_999);
     assert_eq!(w.got(conn, Version::V5), (vec![], false));
     w.pass(1);
@@ -166,8 +159,8 @@ fn keep_alive_of_the_older_version() {
     let (never, _) = w.connect_as("never", connect(0));
     let (seldom, _) = w.connect_as("seldom", connect(7200));
     let (often, _) = w.connect_as("often", connect(1));
-    assert_eq!(w.core.watch(never), Some(Watch::Socket(Duration::from_secs(5400))));
-    assert_eq!(w.core.watch(seldom), Some(Watch::KeepAlive));
+    assert_eq!(w.rig.core.watch(never), Some(Watch::Socket(Duration::from_secs(5400))));
+    assert_eq!(w.rig.core.watch(seldom), Some(Watch::KeepAlive));
     w.pass(1500);
     assert_eq!(w.got(often, Version::V311), (vec![], true));
     w.pass(10_800_000 - 1500 - 1);
@@ -218,7 +211,7 @@ fn publishes_per_second() {
     }
     assert_eq!(w.got(conn, Version::V5), (vec![], false), "QoS 0 above the rate is dropped");
     assert_eq!(w.got(to, Version::V5).0.len(), 2);
-    assert_eq!(w.core.stats.dropped.values().sum::<u64>(), 1);
+    assert_eq!(w.rig.core.stats.dropped.values().sum::<u64>(), 1);
     w.publish(conn, Version::V5, "t", QoS::AtLeastOnce);
     w.publish(conn, Version::V5, "t", QoS::ExactlyOnce);
     let refused = Ack::new(id(7), ReasonCode::QUOTA_EXCEEDED);
@@ -244,13 +237,13 @@ fn bytes_per_second() {
     let large = Publish { payload: vec![0; 293].into(), ..message("t", QoS::AtMostOnce) };
     w.send(conn, Version::V5, Packet::Publish(Box::new(large)));
     assert_eq!(w.got(to, Version::V5).0.len(), 1);
-    assert!(!w.core.wants_read(conn));
+    assert!(!w.rig.core.wants_read(conn));
     w.publish(conn, Version::V5, "t", QoS::AtMostOnce);
     w.pass(1900);
-    assert!(!w.core.wants_read(conn));
+    assert!(!w.rig.core.wants_read(conn));
     assert_eq!(w.got(to, Version::V5).0.len(), 0, "a packet that the server has already read waits too");
     w.pass(200);
-    assert!(w.core.wants_read(conn));
+    assert!(w.rig.core.wants_read(conn));
     assert_eq!(w.got(to, Version::V5).0.len(), 1);
 }
 

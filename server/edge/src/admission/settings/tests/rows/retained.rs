@@ -39,8 +39,8 @@ fn world(changes: &[(&str, u64)]) -> World {
     let mut table = Table::default();
     let stamp = Stamp { time: Time(1), node: NodeId(1) };
     let record = Record { stamp, expires: None, message: Some("0123456789".into()) };
-    table.merge(w.now, B, "kept", record, Source::Published);
-    w.core.retain(Arc::new(Keeper { table, bounds: retained_bounds(&w.limits) }));
+    table.merge(w.rig.now, B, "kept", record, Source::Published);
+    w.rig.core.retain(Arc::new(Keeper { table, bounds: retained_bounds(&w.limits) }));
     w.step(Input::RetainedComplete);
     w
 }
@@ -66,10 +66,10 @@ fn retained_messages_and_bytes() {
         w.closed(other);
         publish(&mut w, conn, Version::V5, "t", QoS::AtMostOnce);
         assert_eq!(w.got(conn, Version::V5), (vec![], false), "delivered but not retained");
-        assert_eq!(w.core.stats.dropped.get(&DropReason::RetainedFull), Some(&4));
+        assert_eq!(w.rig.core.stats.dropped.get(&DropReason::RetainedFull), Some(&4));
     }
     let mut w = world(&[("retained_messages", 0), ("retained_bytes", 0)]);
     let conn = w.v5("c");
     publish(&mut w, conn, Version::V5, "t", QoS::AtMostOnce);
-    assert_eq!(w.core.stats.dropped.get(&DropReason::RetainedFull), None, "no limit of its own");
+    assert_eq!(w.rig.core.stats.dropped.get(&DropReason::RetainedFull), None, "no limit of its own");
 }

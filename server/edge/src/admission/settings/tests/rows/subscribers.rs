@@ -22,27 +22,31 @@ fn subscribers_per_topic() {
     assert_eq!(w.subscribe(d, "t", QoS::AtMostOnce), Some(ReasonCode::GRANTED_QOS_0));
 }
 
-/// A session without a connection still counts as a subscriber.
+/// A session counts as a subscriber only while it has a connection. It keeps its subscription above the limit.
 #[test]
 fn subscribers_that_are_kept() {
     let mut w = World::with(&[("subscribers_per_filter", 1)]);
-    let grant = |present| Some(SessionGrant { id: SessionId(1), present, home: None });
     let mut connect = Connect { clean_start: false, ..Connect::new(Version::V5, "p") };
     connect.properties.session_expiry = Some(100);
-    let (conn, _) = w.connect_to("p", connect.clone(), grant(false));
+    let (conn, _) = w.connect_as("p", connect.clone());
     assert_eq!(w.subscribe(conn, "t", QoS::AtMostOnce), Some(ReasonCode::GRANTED_QOS_0));
     w.step(Input::Closed { conn });
     let other = w.v5("other");
-    assert_eq!(w.subscribe(other, "t", QoS::AtMostOnce), Some(ReasonCode::QUOTA_EXCEEDED));
-    let (conn, _) = w.connect_to("p", connect.clone(), grant(true));
+    assert_eq!(w.subscribe(other, "t", QoS::AtMostOnce), Some(ReasonCode::GRANTED_QOS_0));
+    let (conn, _) = w.connect_as("p", connect.clone());
     assert_eq!(
         w.subscribe(conn, "t", QoS::AtMostOnce),
         Some(ReasonCode::GRANTED_QOS_0),
         "it already has this subscription"
     );
-    w.step(Input::Closed { conn });
+    let other = w.v5("other");
+    assert_eq!(
+        w.subscribe(other, "t", QoS::AtMostOnce),
+        Some(ReasonCode::QUOTA_EXCEEDED),
+        "the resumed session counts"
+    );
     let clean = Connect { clean_start: true, ..connect };
-    w.connect_to("p", clean, grant(false));
+    w.connect_as("p", clean);
     assert_eq!(w.subscribe(other, "t", QoS::AtMostOnce), Some(ReasonCode::GRANTED_QOS_0));
 }
 
@@ -79,12 +83,11 @@ fn subscribers_elsewhere_count_too() {
 fn a_subscribe_that_fails_leaves_no_count() {
     let mut w = World::with(&[("subscribers_per_filter", 1), ("subscriptions_per_client", 1)]);
     let quota = SharedQuota::default();
-    w.core.share_quota(Box::new(quota.clone()));
+    w.rig.core.share_quota(Box::new(quota.clone()));
     let filters: [Arc<str>; 2] = ["t".into(), "u".into()];
-    let grant = |present| Some(SessionGrant { id: SessionId(1), present, home: None });
     let mut connect = Connect { clean_start: false, ..Connect::new(Version::V5, "p") };
     connect.properties.session_expiry = Some(100);
-    let (conn, _) = w.connect_to("p", connect, grant(false));
+    let (conn, _) = w.connect_as("p", connect);
     w.answers = false;
     assert_eq!(w.subscribe(conn, "t", QoS::AtMostOnce), None);
     assert_eq!(quota.subscribers(B, &filters), [1, 0]);
@@ -124,7 +127,7 @@ impl Rival {
     fn new() -> Self {
         let mut world = World::with(&[("subscribers_per_filter", 1)]);
         let quota = SharedQuota::default();
-        world.core.share_quota(Box::new(quota.clone()));
+        world.rig.core.share_quota(Box::new(quota.clone()));
         world.answers = false;
         let conn = world.v5("c");
         Self { world, quota, conn, elsewhere: Vec::new(), moves: vec![Move::Answer, Move::Count, Move::Ask] }
@@ -135,7 +138,7 @@ impl Rival {
             Move::Ask => assert_eq!(self.world.subscribe(self.conn, "t", QoS::AtMostOnce), None),
             Move::Count => self.elsewhere = other.subscribers(B, &["t".into()]),
             Move::Answer => {
-                drop(self.world.step(Input::Counted { conn: self.conn, elsewhere: Some(self.elsewhere.clone()) }));
+                self.world.step(Input::Counted { conn: self.conn, elsewhere: Some(self.elsewhere.clone()) });
             }
         }
     }
