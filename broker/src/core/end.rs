@@ -198,6 +198,7 @@ impl Core {
     fn forget_client(&mut self, key: ConnKey, client: Box<Client>, buffered: usize, out: &mut Vec<Effect>) {
         let tenant = client.tenant();
         self.tenants[tenant].connection_ended(buffered);
+        self.tenants.uncount_session(tenant, client.kept_bytes());
         self.tenants.give_connection(client.broker());
         self.forget_subscriptions(key, &client, out);
         self.redeliver_all(client);

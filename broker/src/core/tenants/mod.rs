@@ -188,6 +188,13 @@ impl Tenants {
         self.table[tenant].kept_bytes.sessions += bytes;
     }
 
+    /// Takes back [`Tenants::count_session`] for a connection that has ended.
+    pub fn uncount_session(&mut self, tenant: TenantIndex, bytes: usize) {
+        let sessions = &mut self.table[tenant].kept_bytes.sessions;
+        debug_assert!(*sessions >= bytes, "a session that was not counted");
+        *sessions = sessions.saturating_sub(bytes);
+    }
+
     /// Adds the queued bytes of a route.
     pub fn recount_route(&mut self, broker: BrokerId, bytes: usize) {
         if let Some(tenant) = self.find(broker) {

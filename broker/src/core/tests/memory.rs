@@ -154,12 +154,15 @@ fn a_client_is_not_kept_out_by_its_own_earlier_will() {
     for delay in [0, 60] {
         let (mut w, budgets) = world_that_keeps(100_000);
         w.connect(Version::V5, "another client of the broker");
-        for _ in 0..2 {
+        // The second connection takes over from the first one, and the third one comes after a pause.
+        for leaves in [false, true, true] {
             let (conn, _) = w.connecting_as(World::admitted("c"), with_large_will("c", delay));
             assert_eq!(connack(&mut w, conn), ReasonCode::SUCCESS);
-            w.run(Input::Closed { conn });
+            if leaves {
+                w.run(Input::Closed { conn });
+            }
             w.step(Input::Tick);
-            assert!(budgets.stats().clients < 30_000);
+            assert_eq!(budgets.stats().clients > 30_000, !leaves);
         }
     }
 }
