@@ -164,6 +164,15 @@ impl Feed {
         is_of_feed(id) || self.first_ids.contains(&id)
     }
 
+    /// Whether an earlier connection may have sent a message with this identifier that this one has yet to repeat.
+    pub(super) fn may_resend(&self, id: PacketId) -> bool {
+        let imported = self.first_ids.iter().position(|first| *first == id).map(|at| at as u64);
+        let ahead = (u64::from(id.get() - 1) + SEND_WINDOW - self.next % SEND_WINDOW) % SEND_WINDOW;
+        let mut positions = imported.into_iter().chain(self.next.checked_add(ahead));
+        positions
+            .any(|position| (self.next..self.maybe_sent_before).contains(&position) && self.packet_id(position) == id)
+    }
+
     /// From now on, each message names its position. Returns that of the next message.
     pub fn name_positions(&mut self) -> u64 {
         self.names_positions = true;

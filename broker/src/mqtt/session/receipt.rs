@@ -68,6 +68,8 @@ impl Session {
             Some(Stage::Reporting(_)) => return Ok(()),
             Some(Stage::Releasing) => {}
             None if refused => return Ok(()),
+            // After a PUBREL, the client would take the repeated PUBLISH for a new message (P6). It answers that one too.
+            None if self.feed().is_some_and(|feed| feed.may_resend(packet_id)) => return Ok(()),
             None => {
                 self.write_pubrel(out, packet_id, ReasonCode::PACKET_ID_NOT_FOUND);
                 return Ok(());

@@ -247,3 +247,27 @@ fn an_identifier_that_waits_for_its_answer_is_not_taken_again() {
         assert_eq!(w.sent(conn, Version::V5), [disconnect(ReasonCode::PROTOCOL_ERROR)]);
     }
 }
+
+/// A PUBREL would make the client forget the identifier, and take the repeated PUBLISH for a new message.
+#[test]
+fn p6_a_pubrec_that_comes_before_the_repeated_publish_is_not_answered() {
+    for crashes in [false, true] {
+        let mut w = World::new();
+        subscriber(&mut w, "t");
+        publish(&mut w, AtLeastOnce, "1");
+        publish(&mut w, ExactlyOnce, "2");
+        if crashes {
+            w.fail_over();
+        }
+        let mut connect = durable(false);
+        connect.properties.receive_maximum = NonZeroU16::new(1);
+        let (conn, sent) = resume_as(&mut w, World::admitted("s"), connect);
+        assert_eq!(sent, ["1 dup"]);
+        w.send(conn, &Packet::Pubrec(ack(2)));
+        w.send(conn, &Packet::Puback(ack(1)));
+        assert_eq!(got(&mut w, conn), ["2 dup"]);
+        w.send(conn, &Packet::Pubrec(ack(2)));
+        w.send(conn, &Packet::Pubrec(ack(3)));
+        assert_eq!(got(&mut w, conn), ["pubrel 2", "pubrel 3"], "an unknown identifier is still answered");
+    }
+}
