@@ -109,12 +109,10 @@ impl Loans {
         self.sent.remove(&id).into_iter().for_each(|(debt, _)| self.finish(debt));
     }
 
-    /// Removes a borrower. If its connection `goes_on`, the client will finish what it has got; but a named queue counts on
-    /// nothing that is not acknowledged. QoS 2 messages count as finished, because no other member may get them
-    /// (MQTT-4.8.2-5).
+    /// Removes a borrower. Other members get its unacknowledged QoS 1 messages, also if its connection `goes_on`, because
+    /// the client may never acknowledge them. QoS 2 messages count as finished: no other member may get them (MQTT-4.8.2-5).
     fn close(&mut self, number: u32, goes_on: bool) -> impl Iterator<Item = LoanOrder> + use<> {
-        let finishes = goes_on && self.borrowers.get(&number).is_some_and(|it| it.lender.partition.is_none());
-        let sent = self.sent.values().filter(|(_, qos)| finishes || *qos == QoS::ExactlyOnce).map(|(debt, _)| debt);
+        let sent = self.sent.values().filter(|(_, qos)| *qos == QoS::ExactlyOnce).map(|(debt, _)| debt);
         let begun = sent.chain(self.appending.iter().filter(|_| goes_on)).filter(|debt| debt.number == number);
         Vec::from_iter(begun.copied()).into_iter().for_each(|debt| self.finish(debt));
         self.arrived.retain(|(debt, _)| debt.number != number);

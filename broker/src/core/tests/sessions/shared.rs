@@ -100,3 +100,18 @@ fn qos_2_that_a_member_without_a_session_leaves_is_counted() {
     assert_eq!(resume(&mut w).1, NOTHING);
     assert_eq!(w.core.stats.dropped, BTreeMap::from([(DropReason::ShareUnfinished, 1)]));
 }
+
+#[test]
+fn a_member_that_unsubscribes_and_leaves_loses_no_unacknowledged_message() {
+    let mut w = World::new();
+    let conn = subscriber(&mut w, SHARE);
+    publish(&mut w, AtLeastOnce, "done");
+    assert_eq!(acknowledge_all(&mut w, conn), 1);
+    publish(&mut w, AtLeastOnce, "a");
+    publish(&mut w, AtLeastOnce, "b");
+    assert_eq!(got(&mut w, conn), ["a", "b"]);
+    let other = other_member(&mut w);
+    unsubscribe(&mut w, conn, SHARE);
+    w.send(conn, &disconnect(ReasonCode::NORMAL_DISCONNECTION));
+    assert_eq!(got(&mut w, other), ["a", "b"]);
+}
