@@ -85,7 +85,7 @@ pub enum ProposeError {
     #[error("the group has no leader that can write; nothing was written")]
     Unavailable,
     /// The command may have been written, or may still be.
-    #[error("no answer in time; the write may or may not have taken effect")]
+    #[error("no response in time; the write may or may not have taken effect")]
     Unknown,
     /// The command is larger than `limits` allows for its group; nothing was written.
     #[error("the command is too large; nothing was written")]

@@ -28,10 +28,10 @@ pub struct BenchOptions {
     /// host name.
     #[arg(long, conflicts_with_all = ["host", "port"])]
     pub url: Option<ServerUrl>,
-    /// PEM file of the certificate authority to trust, instead of the system's.
+    /// PEM file of the CA to trust, instead of the system's.
     #[arg(long, value_name = "FILE")]
     pub ca: Option<PathBuf>,
-    /// Resume no TLS session.
+    /// Disable TLS session resumption.
     #[arg(long)]
     pub full_handshakes: bool,
     /// Several servers. Clients are spread over them, and the two clients of a pair use neighbouring ones.
@@ -58,19 +58,19 @@ pub struct BenchOptions {
     /// Each filter ends with a wildcard level (filters).
     #[arg(long)]
     pub wildcard: bool,
-    /// The subscribers have sessions that outlive their connections.
+    /// The subscribers have persistent sessions.
     #[arg(long)]
     pub kept: bool,
-    /// The subscribers are away while --count messages are published, and then return to their sessions.
+    /// The subscribers are offline while --count messages are published, and then resume their sessions.
     #[arg(long)]
     pub away: bool,
     /// Quality of service for publishing and subscribing.
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..=2))]
     pub qos: u8,
-    /// How many messages of a publisher may be on their way to its subscribers.
+    /// Maximum number of messages in flight from one publisher to its subscribers.
     #[arg(long, default_value_t = 1000)]
     pub window: u64,
-    /// With QoS 1 and 2: how many messages of a publisher may also be unacknowledged.
+    /// With QoS 1 and 2: maximum number of unacknowledged messages per publisher.
     #[arg(long, default_value_t = 20)]
     pub inflight: u64,
     /// Size of a message in bytes, at least 20.
@@ -140,9 +140,9 @@ pub enum Scenario {
     Admin,
     /// Many filters that differ in a device's name; measures the memory of each server.
     Filters,
-    /// Clients that connect, subscribe, and leave a session behind.
+    /// Clients that connect, subscribe, and leave a persistent session behind.
     Sessions,
-    /// Clients with sessions that all come back at once.
+    /// Clients with persistent sessions that all reconnect at once.
     Storm,
     /// Like latency, with many pairs that each send little.
     Fleet,

@@ -111,7 +111,7 @@ impl Link {
                 Ok(n) if n > 0 => self.input.extend_from_slice(&chunk[..n]),
                 Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
                 Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {
-                    return Err(self.protocol("no answer in time".into()));
+                    return Err(self.protocol("no response in time".into()));
                 }
                 _ => return Err(self.closed(None)),
             }

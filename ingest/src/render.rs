@@ -320,7 +320,7 @@ pub fn partition<'a>(view: &'a View, row: &[Value<'_>]) -> Result<String, Reject
             _ => write!(folders, "/{}={}", column.name, utf8_percent_encode(&text, ESCAPED)),
         };
         if folders.len() - start > MAX_FOLDER_BYTES || folders.len() > MAX_PARTITION_BYTES {
-            let error = "the value is too long for the name of a folder".to_owned();
+            let error = "the value is too long for the name of a directory".to_owned();
             return Err(Rejected { column: Some(&column.name), error });
         }
     }

@@ -32,7 +32,7 @@ pub struct Of {
 /// Under which condition something is changed or deleted.
 #[derive(Clone, Debug, Args)]
 pub struct Condition {
-    /// Only if nobody has changed it since: its `modified_on` as you read it.
+    /// Apply the change only if the resource's `modified_on` still has this value.
     #[arg(long, value_name = "TIME", default_value = "", hide_default_value = true)]
     pub unchanged_since: String,
 }

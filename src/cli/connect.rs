@@ -50,23 +50,23 @@ pub(crate) struct ApiOptions {
     /// the nodes of `rookery dev`. [env: ROOKERY_ENDPOINT]
     #[arg(long, value_name = "URL", global = true, help_heading = "Server")]
     endpoint: Option<String>,
-    /// The API token. Better use a file: other users may see a process's arguments. [env: ROOKERY_API_TOKEN]
+    /// The API token. Prefer a file: other users can see a process's arguments. [env: ROOKERY_API_TOKEN]
     #[arg(long, global = true, help_heading = "Server")]
     api_token: Option<String>,
     /// A file with the API token. [env: ROOKERY_API_TOKEN_FILE]
     #[arg(long, value_name = "FILE", global = true, help_heading = "Server")]
     api_token_file: Option<PathBuf>,
-    /// For https://: a PEM file with the certificate authority to trust, instead of the system's. [env: ROOKERY_CA]
+    /// For https://: a PEM file with the CA to trust, instead of the system's. [env: ROOKERY_CA]
     #[arg(long, value_name = "FILE", global = true, help_heading = "Server")]
     api_ca: Option<PathBuf>,
-    /// Instead of an API token: the data folder of a node that runs on this machine. Whoever can read the folder can
+    /// Instead of an API token: the data directory of a node that runs on this machine. Whoever can read the directory can
     /// administer the cluster.
     #[arg(long, value_name = "DIR", global = true, help_heading = "Server")]
     data_dir: Option<PathBuf>,
-    /// The folder of `rookery dev`. [default: rookery-data]
+    /// The directory of `rookery dev`. [default: rookery-data]
     #[arg(long, value_name = "DIR", global = true, help_heading = "Server")]
     pub(crate) dev_dir: Option<PathBuf>,
-    /// The format of results.
+    /// Output format.
     #[arg(long, value_enum, default_value = "table", ignore_case = true, global = true)]
     pub(crate) output: Output,
     /// Which endpoint answered last. It is kept here too, because some commands make a new [`Api`] for each call.
@@ -142,7 +142,7 @@ impl ApiOptions {
             (None, None, None) => {
                 let looked = self.dev_folder().join("dev.json");
                 return Err(Failure::usage(format!("no server is given, and there is no {}", looked.display())).hint(
-                    "on a node's machine, name its data folder with --data-dir DIR; elsewhere, set --endpoint or ROOKERY_ENDPOINT, add a cluster with `rookery context add`, or run this in the folder where `rookery dev` was started",
+                    "on a node's machine, name its data directory with --data-dir DIR; elsewhere, set --endpoint or ROOKERY_ENDPOINT, add a cluster with `rookery context add`, or run this in the directory where `rookery dev` was started",
                 ));
             }
         };
@@ -209,7 +209,7 @@ impl ApiOptions {
         let owner = owner(data, SystemClock.wall(), &SystemRng).map_err(Failure::usage)?;
         let endpoint = self.endpoint.as_ref().map(|url| url.trim().to_owned()).or(owner.endpoint);
         let endpoint = endpoint.ok_or_else(|| {
-            Failure::usage(format!("the node with the data folder {} was never started", data.display()))
+            Failure::usage(format!("the node with the data directory {} was never started", data.display()))
                 .hint("start it with `rookery serve`")
         })?;
         let (token, ca) = (Token::Text(owner.token), self.api_ca.clone());

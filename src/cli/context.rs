@@ -25,21 +25,21 @@ pub(super) const VARIABLE: &str = "ROOKERY_CONTEXT";
 pub(super) struct ContextOptions {
     #[command(subcommand)]
     command: ContextCommand,
-    /// The format of results.
+    /// Output format.
     #[arg(long, value_enum, default_value = "table", ignore_case = true, global = true)]
     output: Output,
 }
 
 #[derive(Debug, Subcommand)]
 enum ContextCommand {
-    /// Give a cluster a name. The first one is used from then on.
+    /// Add a context: a name for a cluster and its credentials. The first one becomes the current context.
     Add(New),
     /// Choose the cluster that commands administer.
     Use {
         /// The name of its context.
         #[arg(required_unless_present = "none")]
         name: Option<String>,
-        /// Use none: commands then need --endpoint, or the folder of `rookery dev`.
+        /// Use none: commands then need --endpoint, or the directory of `rookery dev`.
         #[arg(long, conflicts_with = "name")]
         none: bool,
     },
@@ -58,7 +58,7 @@ struct New {
     /// Letters, digits, `.`, `_` and `-`.
     name: String,
     /// The address of the administration API: http://HOST:PORT, or https:// with TLS. May be repeated: if a node does not
-    /// answer, commands try the next one.
+    /// respond, commands try the next one.
     #[arg(long, value_name = "URL", required_unless_present = "dev_dir")]
     endpoint: Vec<String>,
     /// The API token. It is stored in a file that only you can read.
@@ -67,19 +67,19 @@ struct New {
     /// A file with the API token. Only its path is stored.
     #[arg(long, value_name = "FILE")]
     api_token_file: Option<PathBuf>,
-    /// For https://: a PEM file with the certificate authority to trust, instead of the system's.
+    /// For https://: a PEM file with the CA to trust, instead of the system's.
     #[arg(long, value_name = "FILE")]
     api_ca: Option<PathBuf>,
-    /// The namespace for commands that are given none.
+    /// The default namespace for commands.
     #[arg(long, visible_alias = "ns")]
     namespace: Option<String>,
-    /// The folder of a `rookery dev`: the context gets its nodes, its API token and its namespace.
+    /// The directory of a `rookery dev`: the context gets its nodes, its API token and its namespace.
     #[arg(long, value_name = "DIR", conflicts_with_all = ["endpoint", "api_token", "api_token_file", "api_ca"])]
     dev_dir: Option<PathBuf>,
 }
 
 pub(super) fn run(options: ContextOptions) -> Result<(), Failure> {
-    let nowhere = || Failure::usage("there is no folder for settings: neither XDG_CONFIG_HOME nor HOME is set");
+    let nowhere = || Failure::usage("there is no configuration directory: neither XDG_CONFIG_HOME nor HOME is set");
     let file = file::place(variable).ok_or_else(nowhere)?;
     let mut contexts = Contexts::load(&file)?;
     let warning = overridden(variable).filter(|_| matches!(options.command, ContextCommand::Use { .. }));
@@ -169,8 +169,8 @@ fn add(contexts: &mut Contexts, new: New) -> Result<(), Failure> {
 
 fn of_dev(folder: &Path, namespace: Option<String>) -> Result<Context, Failure> {
     let dev = dev_info(folder).ok_or_else(|| {
-        Failure::usage(format!("{} is not the folder of a `rookery dev`", folder.display()))
-            .hint("start `rookery dev`, then name its folder")
+        Failure::usage(format!("{} is not the directory of a `rookery dev`", folder.display()))
+            .hint("start `rookery dev`, then name its directory")
     })?;
     Ok(Context {
         endpoints: dev.nodes.iter().map(|node| format!("http://{}", node.grpc)).collect(),

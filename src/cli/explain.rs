@@ -56,7 +56,7 @@ pub(crate) fn explain(error: ClientError, options: &Options) -> Failure {
             Failure::refused(error).hint("if this port has no TLS, write mqtt:// or ws://")
         }
         ClientError::Tls { .. } if options.trust == Trust::System => {
-            Failure::refused(error).hint("if the cluster signs its own certificates, set --ca to its certificate authority (pki/ca.crt in the data folder of a node)")
+            Failure::refused(error).hint("if the cluster signs its own certificates, set --ca to its CA (pki/ca.crt in the data directory of a node)")
         }
         ClientError::Refused { reason, .. } if PASSING.contains(reason) => Failure::refused(error).hint(LOOK_UP),
 ClientError::Refused { .. } if options.password.is_none() && options.identity.is_none() => {

@@ -58,7 +58,7 @@ async fn read<R>(mut stream: Streaming<R>, mut take: impl FnMut(R, bool) -> Cont
             Ok(Ok(Some(reply))) => reply,
             Ok(Err(status)) if !is_broken(&status) => return Err(status),
             Ok(_) => return Err(Status::unavailable("the connection to the node broke")),
-            Err(_) => return Err(Status::unavailable("the node has stopped answering")),
+            Err(_) => return Err(Status::unavailable("the node has stopped responding")),
         };
         if take(reply, std::mem::take(&mut is_first)).is_break() {
             return Ok(());

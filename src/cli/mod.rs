@@ -36,8 +36,8 @@ use crate::cli::commands::{
 #[derive(Debug, Parser)]
 #[command(name = "rookery", version, propagate_version = true, max_term_width = 110)]
 #[command(
-    after_help = "Exit codes: 0 done, 1 refused or failed, 2 wrong use or settings, 3 not reached, nothing done, \
-                        4 outcome unknown."
+    after_help = "Exit codes: 0 done, 1 refused or failed, 2 invalid usage or configuration, 3 not reached, nothing \
+                        done, 4 outcome unknown."
 )]
 struct Cli {
     #[command(subcommand)]
@@ -58,21 +58,21 @@ enum Command {
     Broker(WithApi<broker::BrokerCommand>),
     /// Manage users: a name and a password, for any client ID.
     User(WithApi<user::UserCommand>),
-    /// Carry over the users, rights and bridges of another broker.
+    /// Import the users, ACLs and bridges of another broker.
     Import(WithApi<import::ImportCommand>),
     /// Manage hubs: brokers for the SDKs of Azure Web PubSub.
     Hub(WithApi<hub::HubCommand>),
     /// Show who is connected, and disconnect clients.
     Client(WithApi<client::ClientCommand>),
-    /// Manage push subscriptions, which send messages to a URL.
+    /// Manage push subscriptions: webhooks that deliver messages to a URL.
     Push(WithApi<push::PushCommand>),
-    /// Manage queues, which keep messages for workers and for replays.
+    /// Manage queues, which store messages for consumers and for replay.
     Queue(WithApi<queue::QueueCommand>),
-    /// Manage links, which carry messages to and from other brokers.
+    /// Manage bridges, which forward messages to and from other brokers.
     Link(WithApi<link::LinkCommand>),
-    /// Manage ingests, which deliver what devices send to S3 or a folder, as segments and Parquet.
+    /// Manage ingests, which deliver what devices send to S3 or a directory, as segments and Parquet.
     Ingest(WithApi<ingest::IngestCommand>),
-    /// Send made-up readings to an ingest.
+    /// Send synthetic readings to an ingest.
     Datagen(datagen::DatagenCommand),
     /// Show where messages go, live, on all nodes.
     Trace(trace::TraceCommand),
@@ -96,17 +96,17 @@ enum Command {
     Pub(publish::PubCommand),
     /// Subscribe, and print the messages that arrive.
     Sub(subscribe::SubCommand),
-    /// Publish a message, and print the answer of a client that gets it.
+    /// Publish a request, and print the response.
     Request(publish::RequestCommand),
     /// List, show and delete retained messages.
     Retained(WithApi<retained::RetainedCommand>),
     /// Measure a broker: throughput, cost, loss, order, latency.
     Bench(rookery_bench::BenchOptions),
-    /// Check whether a node serves clients; for scripts and probes.
+    /// Check whether a node is ready to serve clients; for scripts and probes.
     ///
-    /// Exit codes: 0: it does; 1: it does not; 2: wrong settings; 3: no answer.
+    /// Exit codes: 0: ready; 1: not ready; 2: invalid configuration; 3: no response.
     Health(health::HealthCommand),
-    /// Check settings, or print the reference of all settings.
+    /// Check a configuration, or print the configuration reference.
     #[command(subcommand)]
     Config(config::ConfigCommand),
     /// Print completions for a shell.
@@ -114,10 +114,10 @@ enum Command {
         /// The shell.
         shell: clap_complete::Shell,
     },
-    /// Write manual pages, one for each command, to a folder.
+    /// Write manual pages, one for each command, to a directory.
     #[command(hide = true)]
     ManPages {
-        /// The folder, which must exist.
+        /// The directory, which must exist.
         folder: PathBuf,
     },
 }

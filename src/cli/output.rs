@@ -10,10 +10,10 @@ use serde_json::Value;
 /// The format of results.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Output {
-    /// Text for people.
+    /// Human-readable text.
     #[default]
     Table,
-    /// JSON for programs.
+    /// JSON for scripts.
     Json,
 }
 

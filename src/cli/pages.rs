@@ -15,10 +15,10 @@ pub(crate) const MAX_REPLY_BYTES: usize = 1 << 30;
 /// The part of a list to show.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Paging {
-    /// Show at most so many rows. Default: all.
+    /// Maximum number of rows. Default: all.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     limit: Option<u32>,
-    /// Go on where a list with --limit has ended. That command prints the position.
+    /// Continue a list from the position that the previous command with --limit printed.
     #[arg(long, value_name = "POSITION")]
     after: Option<String>,
 }
@@ -42,7 +42,7 @@ impl Paging {
                 return Ok(rows);
             }
             if rows.len() == limit {
-                tell(&format!("there is more: go on with --after '{}'", plain(&next).replace('\'', r"'\''")));
+                tell(&format!("there is more: continue with --after '{}'", plain(&next).replace('\'', r"'\''")));
                 return Ok(rows);
             }
             after = next;

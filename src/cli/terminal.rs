@@ -16,7 +16,7 @@ const REDRAW_EVERY: Duration = Duration::from_millis(120);
 /// For a command that cannot be undone.
 #[derive(Clone, Copy, Debug, Args)]
 pub struct Confirmation {
-    /// Do not ask on a terminal. [env: ROOKERY_YES=1]
+    /// Do not prompt for confirmation. [env: ROOKERY_YES=1]
     #[arg(long, short)]
     yes: bool,
 }

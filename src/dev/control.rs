@@ -21,26 +21,26 @@ const SENT_WITHIN: Duration = Duration::from_secs(2);
 /// A change of the running cluster.
 #[derive(Clone, Debug, Serialize, Deserialize, clap::Subcommand)]
 pub enum Order {
-    /// Cut a region off from the others. Clients still reach its nodes.
+    /// Simulate a network partition between a region and the others. Clients still reach its nodes.
     Cut {
         /// One of --regions.
         region: String,
     },
-    /// End all cuts.
+    /// Heal all network partitions.
     Heal,
-    /// End a node's process at once, as `kill -9` does.
+    /// Kill a node's process, as `kill -9` does.
     Kill {
         /// Its number or its name, such as 2 or node-2.
         node: String,
     },
-    /// Start a node that does not run.
+    /// Start a stopped node.
     Start {
         /// Its number or its name, such as 2 or node-2.
         node: String,
     },
     /// Add a node.
     Add {
-        /// Its region. [default: the regions take turns]
+        /// Its region. [default: round-robin]
         #[arg(long)]
         region: Option<String>,
     },
@@ -88,7 +88,7 @@ pub async fn order(folder: &Path, order: &Order) -> Result<Done, DevError> {
         send(&mut stream, order).await?;
         receive::<Result<Done, String>>(&mut stream).await
     };
-    let ended = |_| Err("`rookery dev` has ended without an answer, or belongs to another user".to_owned());
+    let ended = |_| Err("`rookery dev` has exited without a response, or belongs to another user".to_owned());
     answer.await.unwrap_or_else(ended).map_err(DevError::Refused)
 }
 

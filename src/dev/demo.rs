@@ -157,7 +157,7 @@ pub async fn join_token(grpc: &str, token: &str) -> Result<String, String> {
 
 async fn open(grpc: &str) -> Result<Channel, String> {
     let endpoint = Endpoint::from_shared(format!("http://{grpc}")).map_err(|error| error.to_string())?;
-    endpoint.timeout(CALL).connect().await.map_err(|error| format!("{grpc} does not answer: {}", cause(&error)))
+    endpoint.timeout(CALL).connect().await.map_err(|error| format!("{grpc} does not respond: {}", cause(&error)))
 }
 
 /// The cause of an error whose own text says only "transport error".

@@ -30,7 +30,7 @@ impl Layout {
         // The settings files are TOML, which can contain only UTF-8.
         if found.to_str().is_none() {
             let error =
-                io::Error::new(io::ErrorKind::InvalidInput, "the name of this folder is not UTF-8: choose another");
+                io::Error::new(io::ErrorKind::InvalidInput, "the name of this directory is not UTF-8: choose another");
             return Err(DevError::io(&found)(error));
         }
         Ok(Self { root: found })

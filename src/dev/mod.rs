@@ -145,7 +145,7 @@ pub enum DevError {
     },
     /// The folder has a cluster with another number of nodes.
     #[error(
-        "{} holds a cluster of {found} nodes: start it with --nodes {found}, or choose another folder with --data-dir",
+        "{} holds a cluster of {found} nodes: start it with --nodes {found}, or choose another directory with --data-dir",
         path.display()
     )]
     OtherSize {
@@ -156,7 +156,7 @@ pub enum DevError {
     },
     /// Another `rookery dev` uses the folder.
     #[error(
-        "`rookery dev` already runs in {}{}: use it, or choose another folder with --data-dir",
+        "`rookery dev` already runs in {}{}: use it, or choose another directory with --data-dir",
         path.display(),
         pid.map(|pid| format!(" (pid {pid})")).unwrap_or_default()
     )]
@@ -169,7 +169,7 @@ pub enum DevError {
     /// The first node's data is missing, and the other nodes cannot work without it.
     #[error(
         "{} is missing, and the data of the other nodes is of no use without it: put it back, or begin anew in another \
-         folder with --data-dir",
+         directory with --data-dir",
         .0.display()
     )]
     FirstIsMissing(PathBuf),
@@ -184,7 +184,7 @@ pub enum DevError {
         config: PathBuf,
     },
     /// No `rookery dev` uses the folder.
-    #[error("no `rookery dev` runs in {}: start it, or name its folder with --data-dir", .0.display())]
+    #[error("no `rookery dev` runs in {}: start it, or name its directory with --data-dir", .0.display())]
     NotRunning(PathBuf),
     /// The regions or an [`Order`] are not possible, for this reason.
     #[error("{0}")]
@@ -193,7 +193,7 @@ pub enum DevError {
     #[error("--nodes must be 1 to {MAX_NODES}, not {0}")]
     Count(u64),
     /// The settings of a node are invalid.
-    #[error("the settings of node {node} are invalid: {why}")]
+    #[error("the configuration of node {node} is invalid: {why}")]
     Settings {
         /// The node.
         node: u64,

@@ -34,7 +34,7 @@ pub fn removed(id: u64, layout: &Layout) {
 /// Why a node's process ended: the last error in its log, or its exit status.
 pub fn end(id: u64, status: &ExitStatus, layout: &Layout) -> String {
     let why = if status.success() { None } else { layout.last_words(id) };
-    why.map_or_else(|| format!("ended ({status})"), |why| format!("ended: {why}"))
+    why.map_or_else(|| format!("exited ({status})"), |why| format!("exited: {why}"))
 }
 
 /// Says that a node's process ended. `left` other nodes run.

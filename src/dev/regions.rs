@@ -81,9 +81,9 @@ impl Regions {
     pub fn check(&self, name: &str) -> Result<(), DevError> {
         match &self.names[..] {
             names if names.iter().any(|known| known == name) => Ok(()),
-            [] => {
-                Err(DevError::Refused("this cluster has no regions: start one with --regions in another folder".into()))
-            }
+            [] => Err(DevError::Refused(
+                "this cluster has no regions: start one with --regions in another directory".into(),
+            )),
             names => {
                 Err(DevError::Refused(format!("there is no region {name:?}; the regions are {}", names.join(", "))))
             }

@@ -54,7 +54,7 @@ fn is_drained(status: &StatusReply) -> bool {
 
 async fn status(grpc: &str, token: &str) -> Result<StatusReply, String> {
     let endpoint = Endpoint::from_shared(format!("http://{grpc}")).map_err(|error| error.to_string())?;
-    let no_answer = |error| format!("its administration API at {grpc} does not answer: {}", cause(&error));
+    let no_answer = |error| format!("its administration API at {grpc} does not respond: {}", cause(&error));
     let channel = endpoint.timeout(CALL).connect().await.map_err(no_answer)?;
     let request = authorized(token, StatusRequest::default()).map_err(|status| status.message().to_owned())?;
     let status = ClusterClient::new(channel).status(request).await.map_err(|status| status.message().to_owned())?;

@@ -75,7 +75,7 @@ fn regions(layout: &Layout, options: &DevOptions) -> Result<Regions, DevError> {
             format!("the regions {}", found.names().join(","))
         };
         return Err(DevError::Refused(format!(
-            "{} holds a cluster with {has}: start it without --regions, or choose another folder with --data-dir",
+            "{} holds a cluster with {has}: start it without --regions, or choose another directory with --data-dir",
             layout.root().display()
         )));
     }

@@ -266,7 +266,7 @@ impl Dialer {
 /// The words of an operator for why a connection failed.
 pub fn plain(error: &io::Error) -> String {
     if let Some(rustls::Error::InvalidCertificate(_)) = error.get_ref().and_then(|inner| inner.downcast_ref()) {
-        return "another node or program answers there".to_owned();
+        return "another node or program responds there".to_owned();
     }
     match error.kind() {
         io::ErrorKind::ConnectionRefused => "connection refused".to_owned(),

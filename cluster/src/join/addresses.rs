@@ -56,7 +56,7 @@ impl AddressExchange {
                 let why = match timeout(ANSWER, exchange.ask(&at)).await {
                     Ok(Ok(())) => return,
                     Ok(Err(why)) => why,
-                    Err(_) => "no answer in time".to_owned(),
+                    Err(_) => "no response in time".to_owned(),
                 };
                 tracing::debug!(at, why, "could not exchange addresses");
             });

@@ -80,7 +80,7 @@ pub async fn join(
     let files = take(reply, request.name, own.key_pem)?;
     // The certificate must be signed by the authority that the token named, and must belong to this node.
     if files.tls(clock)?.ca_hash() != token.ca {
-        return Err(JoinError::BadReply("it comes from another certificate authority than the join token".to_owned()));
+        return Err(JoinError::BadReply("it comes from another CA than the join token".to_owned()));
     }
     Ok(files)
 }
@@ -95,7 +95,7 @@ async fn ask(
     let channel = open(net, clock, at, pin, None).await?;
     match timeout(CALL_TIMEOUT, JoinClient::new(channel).join(request)).await {
         Ok(answer) => Ok(answer.map_err(|status| refused(at, &status))?.into_inner()),
-        Err(_) => Err(JoinError::Unavailable("no answer in time".to_owned())),
+        Err(_) => Err(JoinError::Unavailable("no response in time".to_owned())),
     }
 }
 
@@ -123,7 +123,7 @@ pub async fn standing(
             })
         }
         Ok(Err(status)) => Err(refused(at, &status)),
-        Err(_) => Err(JoinError::Unavailable("no answer in time".to_owned())),
+        Err(_) => Err(JoinError::Unavailable("no response in time".to_owned())),
     }
 }
 
@@ -136,7 +136,7 @@ async fn open(
 ) -> Result<Channel, JoinError> {
     let stream = match timeout(CONNECT_TIMEOUT, connect(net, clock.clone(), at, pin)).await {
         Ok(connected) => connected?,
-        Err(_) => return Err(unreachable(at, "no answer in time")),
+        Err(_) => return Err(unreachable(at, "no response in time")),
     };
     if cluster.is_some() && name_of(&stream).map(|name| name.cluster) != cluster {
         return Err(JoinError::WrongAuthority { at: at.to_owned() });
@@ -175,7 +175,7 @@ pub(super) async fn member_at(net: &dyn Net, tls: &NodeTls, at: &str) -> Result<
     let tcp = net.connect(at).await.map_err(|e| plain(&e))?;
     let stream = TlsConnector::from(tls.any_client_config()).connect(name, tcp).await.map_err(|e| plain(&e))?;
     let found = name_of(&stream).filter(|found| found.cluster == own.cluster);
-    let found = found.ok_or("a node of another cluster answers there")?;
+    let found = found.ok_or("a node of another cluster responds there")?;
     Ok((found.node, channel_over(stream).await.map_err(|e| e.to_string())?))
 }
 

@@ -154,7 +154,7 @@ pub enum JoinError {
     #[error("the cluster refused this node: {0}")]
     Refused(String),
     /// The cluster cannot decide now, for example because it has no quorum.
-    #[error("the cluster cannot answer now, try again: {0}")]
+    #[error("the cluster cannot respond now, try again: {0}")]
     Unavailable(String),
     /// The reply is malformed.
     #[error("the cluster's reply is unusable: {0}")]

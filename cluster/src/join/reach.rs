@@ -288,7 +288,7 @@ impl Reach for ReachService {
                 self.send(&datagram, &address).await.map_err(|error| plain(&error))?;
             }
             let (found, _) = member_at(&*self.net, &self.tls, &address).await?;
-            if found == caller { Ok(()) } else { Err(format!("node {found} answers there")) }
+            if found == caller { Ok(()) } else { Err(format!("node {found} responds there")) }
         };
         let failure = timeout(CALL_BACK, called).await.unwrap_or_else(|_| Err(no_answer())).err().unwrap_or_default();
         Ok(Response::new(proto::CallBackReply { name: self.name.clone(), failure }))

@@ -65,7 +65,7 @@ impl Log {
         let _ = timeout(FIRST_OUTCOME, async { while self.is_untried() && outcomes.changed().await.is_ok() {} }).await;
         let (is_untried, mut progress) = (self.is_untried(), self.progress());
         if is_untried && progress.error.is_empty() {
-            "the destination has not answered yet".clone_into(&mut progress.error);
+            "the destination has not responded yet".clone_into(&mut progress.error);
         }
         progress
     }
@@ -114,6 +114,6 @@ async fn once(shared: Arc<Shared>, record: Arc<Ingest>) -> Result<(), String> {
         let store = tokio::task::spawn_blocking(move || catch(|| node.store(&record)).ok()).await;
         store.ok().flatten().ok_or(PANICKED)??.try_put(key).await
     };
-    let late = |_| format!("no answer within {} seconds; check the endpoint and the credentials", TRIAL.as_secs());
+    let late = |_| format!("no response within {} seconds; check the endpoint and the credentials", TRIAL.as_secs());
     timeout(TRIAL, catch_in(trial)).await.map_err(late)?.ok_or(PANICKED)?
 }

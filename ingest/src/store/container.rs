@@ -56,12 +56,12 @@ impl Container {
         let (method, url, body) = (http::Method::GET, self.url.clone(), Default::default());
         let answer = self.web.send(WebRequest { method, url, headers, body, most: MAX_ANSWER_BYTES }).await?;
         if answer.status != 200 {
-            return Err(format!("their server answered with the status {}", answer.status));
+            return Err(format!("their server responded with the status {}", answer.status));
         }
         let answer: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
         let text = |name| answer[name].as_str().map(|text| text.trim().to_owned()).filter(|text| !text.is_empty());
         let (key_id, secret_key) =
-            text("AccessKeyId").zip(text("SecretAccessKey")).ok_or("their server answered without an access key")?;
+            text("AccessKeyId").zip(text("SecretAccessKey")).ok_or("their server responded without an access key")?;
         let key = AwsCredential { key_id, secret_key, token: text("Token") };
         check_key("the container", &key)?;
         let expires = text("Expiration").map(|time| OffsetDateTime::parse(&time, &Rfc3339)).transpose();

@@ -16,13 +16,13 @@ pub fn explain(error: Error) -> String {
         (None, Some(answer)) if is_about_role(&text) => {
             format!("this node cannot get the credentials of a role: {answer}")
         }
-        (None, Some(answer)) => format!("the store answered {}", answer.trim_end_matches([':', ' '])),
+        (None, Some(answer)) => format!("the store responded with {}", answer.trim_end_matches([':', ' '])),
         _ if text.contains("redirect without LOCATION") => WRONG_REGION.to_owned(),
         _ => match first_cause(&error) {
             cause if is_about_role(&text) => format!("this node has no access key, and no role either: {cause}"),
             cause if cause.contains("UnknownIssuer") || cause.contains("CaUsedAsEndEntity") => format!(
-                "no authority that this node knows has signed the store's certificate; add the authority to the \
-                 setting outbound.ca or to AWS_CA_BUNDLE ({cause})"
+                "no CA that this node trusts has signed the store's certificate; add the CA to the setting outbound.ca \
+                 or to AWS_CA_BUNDLE ({cause})"
             ),
             cause => cause,
         },

@@ -185,7 +185,10 @@ impl Parser {
     fn literal(&mut self, node: &Node) -> Result<Value<'static>, ViewError> {
         let (text, is_quoted) = (node.text()?, matches!(node.content, Content::Scalar { is_quoted: true, .. }));
         if !is_quoted && text.is_empty() {
-            self.note(node, Err("the value is missing: write null, or put a text that begins with # in quotes".into()));
+            self.note(
+                node,
+                Err("the value is missing: write null, or put a string that begins with # in quotes".into()),
+            );
         } else if !is_quoted && text.starts_with(['‘', '“', '„']) {
             self.note(node, Err("these are typographic quotes: use \" instead".into()));
         }

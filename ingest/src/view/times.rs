@@ -58,7 +58,7 @@ pub struct Times<'a> {
 pub type Micros = Result<i64, &'static str>;
 
 pub const OUT_OF_RANGE: &str = "it is not within the years -9999 to 9999";
-pub const NO_TIME: &str = "expected a number, or a text such as 2026-12-18T03:58:27Z";
+pub const NO_TIME: &str = "expected a number, or a string such as 2026-12-18T03:58:27Z";
 
 impl Times<'_> {
     /// A count since 1970, or a day such as 20261218.

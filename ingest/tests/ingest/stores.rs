@@ -226,7 +226,7 @@ async fn errors_are_plain_and_do_not_repeat_the_request() {
             "the secret of the access key is wrong (SignatureDoesNotMatch: No.)",
         ),
         (|_| Some((301, "")), "the bucket may be in another region; check the region and the endpoint"),
-        (|_| Some((405, "")), "the store answered 405 Method Not Allowed"),
+        (|_| Some((405, "")), "the store responded with 405 Method Not Allowed"),
     ];
     for (rule, error) in rules {
         assert_eq!(Server::new(rule).bucket().try_put("k".into()).await, Err(error.to_owned()));

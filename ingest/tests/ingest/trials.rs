@@ -14,7 +14,7 @@ fn each_destination_is_tried_before_any_frame_until_it_works() {
     let world = World::new(|_| {});
     let run = world.start(1, &MemDisk::new(0));
     let hangs = world.store_works.blocking_lock();
-    assert!(run.status().error.contains("answer"));
+    assert!(run.status().error.contains("respon"));
     drop(hangs);
     run.until(|_| run.status().error.is_empty());
 

@@ -138,7 +138,7 @@ export async function call(id, request, text) {
       if (attempt > 1) throw new Error("this browser reaches no node", { cause: error });
       if (origin === connection.origin) await moveOn();
       if (isRead || error instanceof Refusal) continue;
-      throw new Error("the node did not answer: check whether it was done before you try again", { cause: error });
+      throw new Error("the node did not respond: check whether it was done before you try again", { cause: error });
     }
   }
 }

@@ -39,8 +39,8 @@ const MENU = {
     limits: { title: "Limits", render: limitsPage, needs: "broker" },
     queues: { title: "Queues", render: queuesPage, needs: "broker" },
     push: { title: "Push subscriptions", render: pushPage, needs: "broker" },
-    hook: { title: "Hook", render: hookPage, needs: "broker" },
-    links: { title: "Links", render: linksPage, needs: "broker" },
+    hook: { title: "Webhook", render: hookPage, needs: "broker" },
+    links: { title: "Bridges", render: linksPage, needs: "broker" },
     ingests: { title: "Ingests", render: ingestsPage, needs: "broker" },
   },
   Administration: {

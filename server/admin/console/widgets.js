@@ -41,7 +41,7 @@ export function absent(nodes) {
   return h(
     "div",
     {},
-    nodes.length > 0 && notice("warn", `No answer from ${nodes.join(", ")}, so this may be incomplete.`),
+    nodes.length > 0 && notice("warn", `No response from ${nodes.join(", ")}, so this may be incomplete.`),
   );
 }
 

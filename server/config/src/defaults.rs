@@ -17,8 +17,8 @@ pub const SECTIONS: &[Section] = &[
     Section { name: "log", doc: "The log, on standard error." },
     Section {
         name: "outbound",
-        doc: "Requests that the node sends to URLs of tenants, such as hooks, key sets and login URLs. It does not follow redirects \
-              and uses no proxy.",
+        doc: "Requests that the node sends to URLs of tenants, such as webhooks, JWKS and HTTP authentication. It does \
+              not follow redirects and uses no proxy.",
     },
     Section { name: "ingest", doc: "The logs of ingests, and where they are delivered." },
 ];
@@ -29,23 +29,23 @@ pub const FIELDS: &[Field] = &[
         key: "node.name",
         kind: Kind::Text,
         default: "",
-        doc: "The node's name for people, in logs and in `rookery cluster members`. Each node of a cluster needs a \
+        doc: "The node's display name, in logs and in `rookery cluster members`. Each node of a cluster needs a \
               different one. Empty: the machine's host name.",
     },
     Field {
         key: "node.data_dir",
         kind: Kind::Path,
         default: "rookery-data",
-        doc: "The folder with the node's data, keys and certificates. `rookery cluster init` or `rookery cluster \
-              join` creates it, and only one node at a time can use it. Put it on a disk that still has everything \
-              written before an fsync when the power fails.",
+        doc: "The data directory, with the node's data, keys and certificates. `rookery cluster init` or `rookery \
+              cluster join` creates it, and only one node at a time can use it. Put it on a disk that still has \
+              everything written before an fsync when the power fails.",
     },
     Field {
         key: "node.domain",
         kind: Kind::Domain,
         default: "rookery.localhost",
-        doc: "The domain of the brokers' host names, which are `BROKER.NAMESPACE.DOMAIN`; the same on all nodes. A \
-              TLS server name or Host header inside this domain selects the broker; any other name is ignored. Most \
+        doc: "The domain of the brokers' host names, which are `BROKER.NAMESPACE.DOMAIN`; the same on all nodes. A TLS \
+              server name (SNI) or Host header inside this domain selects the broker; any other name is ignored. Most \
               resolvers send names under `localhost` to this machine without DNS.",
     },
     Field {
@@ -59,7 +59,7 @@ pub const FIELDS: &[Field] = &[
         key: "node.region",
         kind: Kind::Text,
         default: "",
-        doc: "The region of the node. Replicas are spread over regions and zones. Any text; nodes with an empty \
+        doc: "The region of the node. Replicas are spread over regions and zones. Any string; nodes with an empty \
               region are in one region too.",
     },
     Field {
@@ -67,7 +67,7 @@ pub const FIELDS: &[Field] = &[
         kind: Kind::Text,
         default: "",
         doc: "The zone of the node inside its region. Nodes in one zone can fail together, as in a data centre or \
-              rack. Any text.",
+              rack. Any string.",
     },
     Field {
         key: "cluster.listen",
@@ -88,7 +88,7 @@ pub const FIELDS: &[Field] = &[
         key: "cluster.seeds",
         kind: Kind::Endpoints,
         default: "",
-        doc: "Addresses to try if no peer answers at its last known address. List `cluster.listen` of some nodes, by \
+        doc: "Addresses to try if no peer responds at its last known address. List `cluster.listen` of some nodes, by \
               host name or by an address that stays. Needed only if all nodes may get new addresses at once and \
               `cluster.advertise` has no host names. This node itself may be in the list.",
     },
@@ -104,11 +104,11 @@ pub const FIELDS: &[Field] = &[
         key: "cluster.sealing_key",
         kind: Kind::KeySource,
         default: "",
-        doc: "Where this node reads the keys that encrypt the private keys in the cluster's data: a file that only its \
-              owner can read, an environment variable, or the output of a program (no shell, 10 seconds at most). \
-              There is one key in a line, 64 hexadecimal digits, the newest one first. All nodes need the same keys. \
-              Empty: the key in the data folder, which each node gets when it joins. A new key is used only after \
-              `rookery cluster change-key`.",
+        doc: "Where this node reads the master keys, which encrypt the private keys in the cluster's data: a file that \
+              only its owner can read, an environment variable, or the output of a command (no shell, 10 seconds at \
+              most). There is one key per line, 64 hexadecimal digits, the newest one first. All nodes need the same \
+              keys. Empty: the key in the data directory, which each node gets when it joins. A new key is used only \
+              after `rookery cluster change-key`.",
     },
     Field {
         key: "listeners.mqtt",
@@ -131,7 +131,7 @@ pub const FIELDS: &[Field] = &[
         kind: Kind::Listeners,
         default: "off",
         doc: "Addresses for MQTT over WebSocket without TLS, at the path `/mqtt` or `/`. Use it only on loopback, in \
-              private networks, or behind a proxy that handles TLS. The usual port is 8083.",
+              private networks, or behind a proxy that terminates TLS. The usual port is 8083.",
     },
     Field {
         key: "listeners.wss",
@@ -145,9 +145,9 @@ pub const FIELDS: &[Field] = &[
         kind: Kind::Path,
         default: "",
         doc: "PEM file with the certificate chain for clients, the server's own certificate first. It must cover \
-              `*.NAMESPACE.DOMAIN` for each namespace in use. Empty: the cluster's own authority signs a \
-              certificate. Set it together with `listeners.tls_key`. The node uses changed files without a restart, \
-              unless they are invalid.",
+              `*.NAMESPACE.DOMAIN` for each namespace in use. Empty: the cluster's own CA signs a certificate. Set it \
+              together with `listeners.tls_key`. The node uses changed files without a restart, unless they are \
+              invalid.",
     },
     Field {
         key: "listeners.tls_key",
@@ -159,7 +159,7 @@ pub const FIELDS: &[Field] = &[
         key: "listeners.tls_rsa_cert",
         kind: Kind::Path,
         default: "",
-        doc: "PEM file with a second certificate chain, for clients that know only RSA. Without it, the cluster's authority \
+        doc: "PEM file with a second certificate chain, for clients that know only RSA. Without it, the cluster's CA \
               signs one for them.",
     },
     Field {
@@ -172,9 +172,9 @@ pub const FIELDS: &[Field] = &[
         key: "listeners.default_broker",
         kind: Kind::Brokers,
         default: "",
-        doc: "The broker, as `BROKER.NAMESPACE`, for clients that name none by their host name or their credential. Its \
-              logins and certificates then work without a host name. With an address and `=` before it, it is only for \
-              that listener.",
+        doc: "The broker, as `BROKER.NAMESPACE`, for clients that name none by their host name or their credential. \
+              Its users, external authentication and certificates then work without a host name. With an address and \
+              `=` before it, it is only for that listener.",
     },
     Field {
         key: "listeners.proxy",
@@ -216,39 +216,39 @@ pub const FIELDS: &[Field] = &[
         key: "api.tls",
         kind: Kind::Choice(&["auto", "on", "off"]),
         default: "auto",
-        doc: "Whether `api.grpc` and `api.rest` use TLS, with a certificate that the cluster's authority signed. \
-              `auto`: each of them does, unless it listens on loopback.",
+        doc: "Whether `api.grpc` and `api.rest` use TLS, with a certificate that the cluster's CA signed. `auto`: each \
+              of them does, unless it listens on loopback.",
     },
     Field {
         key: "api.names",
         kind: Kind::Domains,
         default: "",
         doc: "Further host names of `api.grpc` and `api.rest`, such as that of a load balancer. A caller that uses one \
-              gets a certificate for it from the cluster's authority. Give all nodes the same names.",
+              gets a certificate for it from the cluster's CA. Give all nodes the same names.",
     },
     Field {
         key: "api.http",
         kind: Kind::Listener,
         default: "127.0.0.1:7948",
-        doc: "The address for monitoring over HTTP: `/metrics` (Prometheus), `/healthz` (the process runs), \
-              `/readyz` (the node can serve clients). Everybody who can reach this address can read them.",
+        doc: "The address for monitoring over HTTP: `/metrics` (Prometheus), `/healthz` (liveness: the process runs), \
+              `/readyz` (readiness: the node can serve clients). Everybody who can reach this address can read them.",
     },
     Field {
         key: "limits.connections",
         kind: Kind::Integer { min: 1, max: 10_000_000, unit: "connections" },
         default: "100000",
-        doc: "Client connections of this node. More are closed at once and counted. Each needs a file descriptor, \
-              and the node needs some for itself, so raise the process's limit (`LimitNOFILE`) too. In a \
-              cgroup with a memory limit, the default is at most one connection for each 16 KiB of it.",
+        doc: "Maximum number of client connections to this node. More are closed at once and counted. Each needs a \
+              file descriptor, and the node needs some for itself, so raise the process's limit (`LimitNOFILE`) too. \
+              In a cgroup with a memory limit, the default is at most one connection for each 16 KiB of it.",
     },
     Field {
         key: "limits.connections_per_address",
         kind: Kind::Integer { min: 1, max: 10_000_000, unit: "connections" },
         default: "20000",
-        doc: "Client connections from one source address, so that no address can use up `limits.connections`. More \
-              are closed at once and counted. IPv6 addresses count by their /64. Behind a proxy that speaks the \
-              PROXY protocol, the client's address counts. Behind any other proxy, the proxy's own address counts: \
-              then set this as high as `limits.connections`.",
+        doc: "Maximum number of client connections from one source address, so that no address can use up \
+              `limits.connections`. More are closed at once and counted. IPv6 addresses count by their /64. Behind a \
+              proxy that speaks the PROXY protocol, the client's address counts. Behind any other proxy, the proxy's \
+              own address counts: then set this as high as `limits.connections`.",
     },
     Field {
         key: "limits.buffer_mib",
@@ -272,7 +272,7 @@ pub const FIELDS: &[Field] = &[
         key: "limits.unauthenticated_mib",
         kind: Kind::Integer { min: 16, max: 1 << 24, unit: "MiB" },
         default: "256",
-        doc: "Memory for connections that have not shown a credential yet, at all listeners and at the ports of the \
+        doc: "Memory for connections that have not authenticated yet, at all listeners and at the ports of the \
               administration API together. When it is used up, large connections are closed first, and then the \
               oldest. In a cgroup with a memory limit, the default is at most an eighth of it.",
     },
@@ -289,25 +289,25 @@ pub const FIELDS: &[Field] = &[
         key: "limits.transfer_mib",
         kind: Kind::Integer { min: 64, max: 512, unit: "MiB" },
         default: "512",
-        doc: "Most memory for each of four kinds of transfers: bodies that ingests receive, objects that they upload, \
-              bodies of push subscriptions, and answers of hooks and event handlers. The last two never take more than \
-              128 MiB. Ingests convert one segment at a time for each 128 MiB, and at least one. In a cgroup with a \
-              memory limit, the default is at most a sixteenth of it.",
+        doc: "Maximum memory for each of four kinds of transfers: bodies that ingests receive, objects that they \
+              upload, bodies of push subscriptions, and responses of webhooks and event handlers. The last two never \
+              take more than 128 MiB. Ingests convert one segment at a time for each 128 MiB, and at least one. In a \
+              cgroup with a memory limit, the default is at most a sixteenth of it.",
     },
     Field {
         key: "limits.sys_interval",
         kind: Kind::Integer { min: 0, max: 86_400, unit: "seconds" },
         default: "10",
-        doc: "How often the node publishes the figures of each broker below `$SYS/`, to clients that subscribe and \
+        doc: "How often the node publishes the statistics of each broker below `$SYS/`, to clients that subscribe and \
               whose token allows it. 0: never.",
     },
     Field {
         key: "log.level",
         kind: Kind::Text,
         default: "rookery=info",
-        doc: "What is logged: `error`, `warn`, `info`, `debug`, `trace` or `off`, or a level for each module, such \
-              as `info,rookery_raft=debug`. The default logs what the node itself reports. `info` adds the \
-              libraries, which write many lines while another node is away.",
+        doc: "What is logged: `error`, `warn`, `info`, `debug`, `trace` or `off`, or a level for each module, such as \
+              `info,rookery_raft=debug`. The default logs what the node itself reports. `info` adds the libraries, \
+              which write many lines while another node is offline.",
     },
     Field {
         key: "log.format",
@@ -326,16 +326,16 @@ pub const FIELDS: &[Field] = &[
         key: "outbound.ca",
         kind: Kind::Path,
         default: "",
-        doc: "PEM file with more certificate authorities to trust for these requests, besides the system's. The node \
-              reads it when it starts.",
+        doc: "PEM file with more CAs to trust for these requests, besides the system's. The node reads it when it \
+              starts.",
     },
     Field {
         key: "ingest.folder",
         kind: Kind::Path,
         default: "",
-        doc: "An ingest that is created without a destination delivers to `NAMESPACE/BROKER/NAME` in this folder, on \
-              every node. Every tenant can then fill its disk. Empty: each ingest needs a destination. `rookery dev` \
-              sets it.",
+        doc: "An ingest that is created without a destination delivers to `NAMESPACE/BROKER/NAME` in this directory, \
+              on every node. Every tenant can then fill its disk. Empty: each ingest needs a destination. `rookery \
+              dev` sets it.",
     },
     Field {
         key: "ingest.region",
@@ -348,9 +348,10 @@ pub const FIELDS: &[Field] = &[
         key: "ingest.backlog_mib",
         kind: Kind::Integer { min: 1, max: 1 << 24, unit: "MiB" },
         default: "1024",
-        doc: "What one ingest may have on this node's disk without a commit marker. Above it, the node answers 503 \
-              and stops reading from the ingest's connections. It decides how long a destination may be down \
-              unnoticed. One namespace may take five times as much, and one account ten times: keep that well below \
-              the size of the disk.",
+        doc: "Maximum backlog of one ingest on this node's disk: data without a commit marker. Above it, the node \
+              applies backpressure: it responds with 503 and stops reading from the ingest's connections. It decides \
+              how long a destination may be down unnoticed. Clients also wait when their namespace has four times as \
+              much, or their account eight times. All writes stop at five and ten times: keep that well below the size \
+              of the disk.",
     },
 ];

@@ -187,31 +187,31 @@ impl Kind {
     /// What a value looks like, for the reference page and for errors.
     pub fn describe(&self) -> String {
         match self {
-            Kind::Text => "a text".into(),
+            Kind::Text => "a string".into(),
             Kind::Path => "a path".into(),
             Kind::Domain => "a name of lower-case letters, digits, hyphens and dots".into(),
             Kind::Domains => {
-                format!("a list of up to {MAX_LISTED} host names in lower case (an array, or a text with commas)")
+                format!("a list of up to {MAX_LISTED} host names in lower case (an array, or a comma-separated string)")
             }
             Kind::Integer { min, max, unit } => format!("a number of {unit} from {min} to {max}"),
             Kind::Address => "an address such as 127.0.0.1:PORT or [::]:PORT".into(),
             Kind::Listener => "an address such as 0.0.0.0:PORT or [::]:PORT, or \"off\"".into(),
             Kind::Listeners => format!(
-                "a list of up to {MAX_LISTED} addresses such as 0.0.0.0:PORT or [::]:PORT (an array, or a text with \
-                 commas), or \"off\""
+                "a list of up to {MAX_LISTED} addresses such as 0.0.0.0:PORT or [::]:PORT (an array, or a \
+                 comma-separated string), or \"off\""
             ),
             Kind::Brokers => format!(
-                "a list of up to {MAX_LISTED} brokers such as hello.demo or 0.0.0.0:1883=hello.demo (an array, or a text with commas)"
+                "a list of up to {MAX_LISTED} brokers such as hello.demo or 0.0.0.0:1883=hello.demo (an array, or a comma-separated string)"
             ),
             Kind::Networks => {
                 format!(
-                    "a list of up to {MAX_LISTED} networks such as 10.0.0.0/8 or 2001:db8::/32 (an array, or a text with commas)"
+                    "a list of up to {MAX_LISTED} networks such as 10.0.0.0/8 or 2001:db8::/32 (an array, or a comma-separated string)"
                 )
             }
             Kind::Endpoint => "a host and port such as node1.example.com:7946".into(),
             Kind::Endpoints => {
                 format!(
-                    "a list of up to {MAX_LISTED} hosts and ports such as node1.example.com:7946 (an array, or a text with commas)"
+                    "a list of up to {MAX_LISTED} hosts and ports such as node1.example.com:7946 (an array, or a comma-separated string)"
                 )
             }
             Kind::Choice(words) => format!("one of {}", words.join(", ")),

@@ -52,7 +52,7 @@ impl Args for Flags {
                     .long(name.as_str())
                     .value_name(placeholder)
                     .help(format!("{help} [{}]", if field.default.is_empty() { "empty" } else { field.default }))
-                    .help_heading("Settings (`rookery config reference` describes them in full)")
+                    .help_heading("Configuration (`rookery config reference` describes them in full)")
                     .hide_short_help(true),
             )
         })

@@ -27,9 +27,9 @@ pub struct NodeConfig {
 
 impl NodeConfig {
     pub(super) fn from_values(values: &Values) -> Result<Self, ConfigError> {
-        let data_dir = values
-            .path("node.data_dir")
-            .ok_or_else(|| values.refuse("node.data_dir", "is empty, but a node needs a folder for its data".into()))?;
+        let data_dir = values.path("node.data_dir").ok_or_else(|| {
+            values.refuse("node.data_dir", "is empty, but a node needs a directory for its data".into())
+        })?;
         let workers = match values.integer("node.workers")? {
             0 => std::thread::available_parallelism().map_or(1, usize::from),
             given => given as usize,

@@ -95,7 +95,7 @@ fn refusals_are_one_line_that_names_the_key() {
             "[listeners]\nmqtts = [1]",
             &[],
             "r.toml:2: listeners.mqtts: expected a list of up to 32 addresses such as 0.0.0.0:PORT or [::]:PORT (an \
-             array, or a text with commas), or \"off\", found an array",
+             array, or a comma-separated string), or \"off\", found an array",
         ),
         ("[api]\ngrpc = \"127.0.0.1:99999\"", &[], "r.toml:2: api.grpc: \"127.0.0.1:99999\": a port is 1 to 65535"),
         ("[api]\ngrpc = \"127.0.0.1\"", &[], "r.toml:2: api.grpc: \"127.0.0.1\" needs a port: write 127.0.0.1:PORT"),

@@ -27,9 +27,7 @@ const MOST: usize = 8 << 20;
 /// The certificates of the broker's authority, PEM.
 pub fn authority_of(state: &State, broker: BrokerId) -> Result<&str, String> {
     let authority = state.client_auth(broker).and_then(|it| it.authority.as_ref());
-    authority
-        .map(|it| it.certificates.as_str())
-        .ok_or_else(|| "the broker has no authority: set --client-ca first".to_owned())
+    authority.map(|it| it.certificates.as_str()).ok_or_else(|| "the broker has no CA: set --client-ca first".to_owned())
 }
 
 /// The latest edition of each list in `bytes`, which came from `url` unless that is empty.
@@ -65,7 +63,7 @@ pub async fn fetch_lists(
     let request = Request { url: url.to_owned(), method, headers, body, timeout: ANSWER, most: MOST, holder };
     let answer = outbound.send(request).await.map_err(|error| error.to_string())?;
     if answer.status != 200 {
-        return Err(format!("the server answered with status {}", answer.status));
+        return Err(format!("the server responded with status {}", answer.status));
     }
     run_blocking(|| read_lists(&answer.body, url, authority))
 }

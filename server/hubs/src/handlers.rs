@@ -183,7 +183,7 @@ impl Hubs {
             )
             .await
         };
-        let late = |_| Err(Failure::Silent(format!("has not answered within {} s", IN_ALL.as_secs())));
+        let late = |_| Err(Failure::Silent(format!("has not responded within {} s", IN_ALL.as_secs())));
         let began = self.parts.clock.now();
         let answer = timeout(IN_ALL, deliver).await.unwrap_or_else(late);
         let ended = (self.parts.clock.wall(), self.parts.clock.now().since(began));
@@ -285,7 +285,9 @@ impl Hubs {
             Ok(response) if response.is_success() => {
                 (NO_CONSENT, Err(format!("its WebHook-Allowed-Origin has neither * nor {origin}")))
             }
-            Ok(response) => (NO_CONSENT, Err(format!("it answered the validation with status {}", response.status))),
+            Ok(response) => {
+                (NO_CONSENT, Err(format!("it responded to the validation with status {}", response.status)))
+            }
             Err(error) => (NO_CONSENT, Err(error.to_string())),
         };
         let verdict = verdict.map_err(failure);
@@ -308,7 +310,7 @@ fn is_temporary(answer: &Result<Response, OutboundError>) -> bool {
 fn error_of(answer: &Answer) -> Option<String> {
     match answer {
         Ok(response) if response.is_success() => None,
-        Ok(response) => Some(format!("the event handler answered with the HTTP status {}", response.status)),
+        Ok(response) => Some(format!("the event handler responded with the HTTP status {}", response.status)),
         Err(failure) => Some(failure.to_string()),
     }
 }

@@ -42,7 +42,7 @@ pub(super) struct Claim {
 }
 
 pub(super) fn unavailable() -> Refused {
-    Refused::with(ReasonCode::SERVER_UNAVAILABLE, "a session shard does not answer")
+    Refused::with(ReasonCode::SERVER_UNAVAILABLE, "a session shard does not respond")
 }
 
 impl Hubs {

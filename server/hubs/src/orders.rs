@@ -271,7 +271,7 @@ impl Hubs {
             ended = timeout(within, async { views.wait_for(has_ended).await.is_ok() }) => match ended {
                 Ok(true) => Report::default(),
                 Ok(false) => Report::failed("this node is stopping"),
-                Err(_) => Report::failed("another node does not answer"),
+                Err(_) => Report::failed("another node does not respond"),
             },
         }
     }

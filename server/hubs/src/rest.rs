@@ -168,7 +168,7 @@ impl Hubs {
             return match self.parts.local.publish(&by, vec![publish]).await.map(|mut outcomes| outcomes.pop()) {
                 Ok(Some(Published::Taken(_))) => Ok(None),
                 Ok(Some(Published::Refused(why))) | Err((_, why)) => Err(problem(&why)),
-                Ok(_) => Err(Problem::new(503, "another node does not answer; the message may be delivered")),
+                Ok(_) => Err(Problem::new(503, "another node does not respond; the message may be delivered")),
             };
         }
         if by.settings.hook.as_ref().is_some_and(|hook| hook.selects(&publish.topic)) {

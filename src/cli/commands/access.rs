@@ -19,10 +19,10 @@ pub struct TopicFlags {
     /// of one command replace all earlier ones.
     #[arg(long, value_name = "FILTER")]
     publish: Vec<String>,
-    /// The same for subscribing.
+    /// A topic filter to subscribe to, with the same rules as --publish.
     #[arg(long, value_name = "FILTER")]
     subscribe: Vec<String>,
-    /// An exception from both. It allows nothing by itself.
+    /// A topic filter to deny, for both publishing and subscribing. It allows nothing by itself.
     #[arg(long, value_name = "FILTER")]
     deny: Vec<String>,
 }
@@ -37,7 +37,7 @@ impl TopicFlags {
 
 #[derive(Debug, Subcommand)]
 pub enum AccessCommand {
-    /// Set the topics of every user, and other rules. Without options: show them.
+    /// Set the topic permissions (ACL) of all users, and other rules. Without options: show them.
     Access {
         #[command(flatten)]
         which: WhichBroker,
@@ -54,20 +54,20 @@ pub enum AccessCommand {
         #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
         share_sessions: Option<bool>,
     },
-    /// Admit clients without a credential to some topics. Without options: show what is set.
+    /// Allow anonymous clients on some topics. Without options: show what is set.
     Anonymous {
         #[command(flatten)]
         which: WhichBroker,
         #[command(flatten)]
         topics: TopicFlags,
-        /// Also admit clients with an unknown user name or password as anonymous.
+        /// Also accept clients with an unknown user name or password, as anonymous.
         #[arg(long, requires = "TopicFlags")]
         any_name: bool,
-        /// Admit none, and disconnect them.
+        /// Refuse anonymous clients, and disconnect them.
         #[arg(long, conflicts_with = "TopicFlags")]
         off: bool,
     },
-    /// Keep all clients with a certificate to some topics, and set other rules. Without options: show them.
+    /// Set the topic permissions (ACL) of all clients with a certificate, and other rules. Without options: show them.
     Certificates {
         #[command(flatten)]
         which: WhichBroker,
@@ -79,14 +79,14 @@ pub enum AccessCommand {
         /// Take the name in a certificate as a user name, and let the client choose its ID.
         #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
         as_users: Option<bool>,
-        /// Admit certificates of X.509 version 1.
+        /// Accept certificates of X.509 version 1.
         #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
         version_1: Option<bool>,
-        /// Admit every certificate that a proxy has verified, by the common name in its PROXY header.
+        /// Accept every certificate that a proxy has verified, by the common name in its PROXY header.
         #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
         from_proxy: Option<bool>,
     },
-    /// Add or remove certificate revocation lists. Without options: show them.
+    /// Add or remove certificate revocation lists (CRLs). Without options: show them.
     Crl {
         #[command(flatten)]
         which: WhichBroker,
@@ -156,9 +156,7 @@ fn crl(api: &Api, which: WhichBroker, add: Option<String>, remove: Option<String
     };
     output::list(api.output, &["issuer", "revoked", "issued_on", "next_update_on", "verified", "url"], &found.crls);
     if found.crls.iter().any(|it| !it.verified) {
-        tell(
-            "a list that is not verified has an effect only if its issuer is an intermediate authority of the clients",
-        );
+        tell("a list that is not verified has an effect only if its issuer is an intermediate CA of the clients");
     }
     Ok(())
 }

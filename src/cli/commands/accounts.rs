@@ -13,7 +13,7 @@ use crate::cli::pages::{Paging, read_pages};
 pub enum AccountCommand {
     /// Create an account. Give its tenant an API token with `rookery token create NAME --account ID`.
     Create {
-        /// A name for people. Commands name an account by its ID.
+        /// A display name. Commands identify an account by its ID.
         name: String,
         /// standard (the default): 100 namespaces; beta: 3, as in Cloudflare's beta.
         #[arg(long, value_parser = ["standard", "beta"], ignore_case = true, conflicts_with = "max_namespaces")]
@@ -29,7 +29,7 @@ pub enum AccountCommand {
     },
     /// List the accounts, which own namespaces. A new cluster has one, `default`.
     List(Paging),
-    /// Change how many namespaces an account may have.
+    /// Change an account's maximum number of namespaces.
     Update {
         /// The ID of the account; the cluster's first account if left out.
         #[arg(default_value = "")]

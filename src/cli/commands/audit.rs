@@ -33,7 +33,7 @@ pub struct AuditCommand {
     /// Append the records to this file, one JSON object a line. Begins after the last record that the file has.
     #[arg(long, value_name = "FILE")]
     to: Option<PathBuf>,
-    /// Go on with new records as they come.
+    /// Keep running, and follow new records.
     #[arg(long)]
     follow: bool,
 }

@@ -26,14 +26,14 @@ use crate::cli::{Failure, output};
 /// How clients authenticate.
 #[derive(Clone, Debug, Default, Args)]
 pub struct Auth {
-    /// What clients must show: a token, a certificate, both for the same client ID, or either.
+    /// How clients authenticate: with a token, a certificate (mTLS), both for the same client ID, or either.
     #[arg(long, value_parser = ["TOKEN", "MTLS", "MTLS_AND_TOKEN", "MTLS_OR_TOKEN"], ignore_case = true)]
     auth_type: Option<String>,
     /// The part of a certificate that is the client ID.
     #[arg(long, value_name = "PART", value_parser = ["CN", "SAN_DNS", "SAN_URI", "SAN_EMAIL"], ignore_case = true)]
     client_id_from: Option<String>,
-    /// Who signs clients' certificates: a PEM file with the certificates of your authority, or `own` for a new authority of
-    /// the broker. Certificates of the earlier one are no longer valid.
+    /// The CA for client certificates: a PEM file, or `own` to generate a CA for this broker. Certificates from the
+    /// previous CA become invalid.
     #[arg(long, value_name = "FILE|own")]
     client_ca: Option<String>,
 }
@@ -52,7 +52,7 @@ impl Auth {
 /// What the home of a broker does during a cut.
 #[derive(Clone, Debug, Default, Args)]
 pub struct CutOffFlags {
-    /// What its home does while it is cut off from the cluster. With `serve`, revocations wait until the cut ends.
+    /// What its home region does during a network partition. With `serve`, revocations wait until the partition heals.
     #[arg(long, value_parser = ["stop", "serve"], ignore_case = true)]
     cut_off: Option<String>,
     /// With `--cut-off serve`: for how long, from 10s to 30d; default: 24h.
@@ -69,10 +69,10 @@ pub enum BrokerCommand {
         /// A note on its purpose.
         #[arg(long, default_value = "")]
         description: String,
-        /// Longest lifetime of its credentials: 90s, 15m, 48h, 30d, 1w, or -1 for no limit.
+        /// Maximum lifetime of its credentials: 90s, 15m, 48h, 30d, 1w, or -1 for no limit.
         #[arg(long, value_name = "DURATION", allow_hyphen_values = true)]
         expiration: Option<Lifetime>,
-        /// A hook that published messages go through before subscribers get them: https://...
+        /// A webhook that published messages pass through before subscribers get them: https://...
         #[arg(long, value_name = "URL", default_value = "")]
         on_publish_url: String,
         /// What its clients may do: everything, or what Cloudflare's beta allowed.
@@ -88,7 +88,7 @@ pub enum BrokerCommand {
         /// The broker's home region, where its clients get the lowest latency. It cannot be changed later.
         #[arg(long, value_name = "REGION", value_parser = clap::builder::NonEmptyStringValueParser::new())]
         home: Option<String>,
-        /// The loss that it outlives; default: zone. With `region`, each commit takes a round trip to another region.
+        /// The failure that it tolerates; default: zone. With `region`, each commit takes a round trip to another region.
         #[arg(long, value_parser = ["zone", "region"], ignore_case = true, requires = "home")]
         survive: Option<String>,
         #[command(flatten)]
@@ -101,10 +101,10 @@ pub enum BrokerCommand {
         /// A note on its purpose.
         #[arg(long)]
         description: Option<String>,
-        /// Longest lifetime of credentials issued from now on: 90s, 15m, 48h, 30d, 1w, or -1 for no limit.
+        /// Maximum lifetime of credentials issued from now on: 90s, 15m, 48h, 30d, 1w, or -1 for no limit.
         #[arg(long, value_name = "DURATION", allow_hyphen_values = true)]
         expiration: Option<Lifetime>,
-        /// A hook that published messages go through before subscribers get them: https://...; empty: none.
+        /// A webhook that published messages pass through before subscribers get them: https://...; empty: none.
         #[arg(long, value_name = "URL")]
         on_publish_url: Option<String>,
         /// Set all limits to those of this preset.
@@ -150,21 +150,21 @@ pub enum BrokerCommand {
     Access(access::AccessCommand),
     #[command(flatten)]
     Keys(keys::KeyCommand),
-    /// Rename a broker. The old host name goes on working until `free-name` gives it up.
+    /// Rename a broker. The old host name keeps working until `free-name` releases it.
     Rename {
         #[command(flatten)]
         which: WhichBroker,
         /// The new name.
         new_name: String,
     },
-    /// Give up a former name of a broker. The host name with it ends, and others can take it.
+    /// Release a former name of a broker. Its host name stops working, and others can take the name.
     FreeName {
         #[command(flatten)]
         which: WhichBroker,
         /// The former name.
         former_name: String,
     },
-    /// Let clients log in with tokens of another issuer, or ask your login server. Without options: show what is set.
+    /// Configure external authentication: JWT (OIDC) or HTTP. Without options: show what is set.
     Login {
         #[command(flatten)]
         which: WhichBroker,

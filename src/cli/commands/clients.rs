@@ -40,7 +40,7 @@ pub struct Which {
 
 #[derive(Debug, Subcommand)]
 pub enum ClientCommand {
-    /// List connected clients and kept sessions.
+    /// List connected clients and persistent sessions.
     List {
         /// Only those of this broker.
         #[arg(long)]
@@ -54,11 +54,11 @@ pub enum ClientCommand {
         /// Only those whose client IDs begin with this.
         #[arg(long, value_name = "TEXT")]
         prefix: Option<String>,
-        /// Show at most so many, in the order of their client IDs.
+        /// Maximum number of clients, sorted by client ID.
         #[arg(long, value_name = "NUMBER", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
         limit: u32,
     },
-    /// Show what clients were refused lately, why, and what you can do.
+    /// Show recent refusals of clients, with their reasons and what you can do.
     Refusals {
         /// Only those of this client ID.
         client_id: Option<String>,
@@ -68,7 +68,7 @@ pub enum ClientCommand {
         /// Only those of this namespace. That leaves out clients whose broker is not known.
         #[arg(long, visible_alias = "ns")]
         namespace: Option<String>,
-        /// Show at most so many, the latest first.
+        /// Maximum number of refusals, newest first.
         #[arg(long, value_name = "NUMBER", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1000))]
         limit: u32,
     },
@@ -81,7 +81,7 @@ pub enum ClientCommand {
     Kick {
         #[command(flatten)]
         which: Which,
-        /// End its session too: its subscriptions and the messages that wait for it. Also if it is not connected.
+        /// Also delete its session, with its subscriptions and queued messages. Works for offline clients too.
         #[arg(long)]
         session: bool,
     },
@@ -194,7 +194,7 @@ fn refusals(output: Output, reply: &ListRefusalsReply) {
 
 fn warn(absent: &[String]) {
     if !absent.is_empty() {
-        tell(&format!("warning: no answer from {}; what they know is missing", plain(&absent.join(", "))));
+        tell(&format!("warning: no response from {}; what they know is missing", plain(&absent.join(", "))));
     }
 }
 

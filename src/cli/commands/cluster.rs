@@ -40,7 +40,7 @@ const PEER_PORT: u16 = 7946;
 /// The settings of the new node.
 #[derive(Debug, Args)]
 pub struct NodeSettings {
-    /// A TOML file with the node's settings.
+    /// The node's configuration file (TOML).
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     #[command(flatten)]
@@ -50,11 +50,11 @@ pub struct NodeSettings {
 /// How a cluster differs from the old one that it is made from.
 #[derive(Clone, Copy, Debug, Args)]
 pub struct RestoreFlags {
-    /// Make a new certificate authority, for example because a node or a backup was stolen. Clients that trust the old
-    /// `pki/ca.crt` need the new file.
+    /// Generate a new CA, for example because a node or a backup was stolen. Clients that trust the old `pki/ca.crt` need
+    /// the new file.
     #[arg(long)]
     new_authority: bool,
-    /// Let all nodes serve the brokers that had a home, for example because its region is gone.
+    /// Let all nodes serve the brokers that had a home region, for example because that region is lost.
     #[arg(long)]
     without_homes: bool,
 }
@@ -67,13 +67,11 @@ impl RestoreFlags {
     /// Says what clients need.
     fn tell(self, contents: &Contents) {
         tell(match (self.new_authority, contents.has_authority) {
-            (false, true) => "The cluster keeps its certificate authority: clients need no new ca.crt",
-            (true, _) => {
-                "The cluster has a new certificate authority: clients that trust the old ca.crt need the new pki/ca.crt"
-            }
+            (false, true) => "The cluster keeps its CA: clients need no new ca.crt",
+            (true, _) => "The cluster has a new CA: clients that trust the old ca.crt need the new pki/ca.crt",
             (false, false) => {
-                "warning: this backup has no certificate authority, so the cluster has a new one: clients that trust the old \
-                 ca.crt need the new pki/ca.crt. `rookery cluster recover` on a node of the old cluster keeps the old one"
+                "warning: this backup has no CA, so the cluster has a new one: clients that trust the old ca.crt need \
+                 the new pki/ca.crt. `rookery cluster recover` on a node of the old cluster keeps the old one"
             }
         });
         for region in contents.homes.iter().filter(|_| !self.without_homes) {
@@ -87,7 +85,7 @@ impl RestoreFlags {
 
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
-    /// Create a cluster with this node as its first member. Prints an API token, which is stored nowhere else, and a
+    /// Initialize a cluster with this node as its first member. Prints an API token, which is stored nowhere else, and a
     /// join token.
     Init(NodeSettings),
     /// Join an existing cluster with this node.
@@ -106,7 +104,7 @@ pub enum ClusterCommand {
         /// How long it is valid; at most 7d.
         #[arg(long, value_name = "DURATION", default_value = "1h")]
         expiration: Lifetime,
-        /// How many nodes it can admit.
+        /// How many nodes can join with it.
         #[arg(long, default_value_t = 1)]
         uses: u32,
     },
@@ -126,10 +124,10 @@ pub enum ClusterCommand {
     /// Change how many replicas the shards have, and when a dead node's replicas move to other nodes.
     #[command(group = clap::ArgGroup::new("settings").required(true).multiple(true))]
     Update {
-        /// Replicas of each session shard: 3 or 5. With five nodes or more, 5 bear any two failures.
+        /// Replicas of each session shard: 3 or 5. With at least five nodes, 5 replicas tolerate any two failures.
         #[arg(long, value_name = "NUMBER", group = "settings", value_parser = clap::value_parser!(u32).range(1..))]
         replicas: Option<u32>,
-        /// How long a node may be away before its replicas move, such as 10m; -1 for never.
+        /// How long a node may be offline before its replicas move, such as 10m; -1 for never.
         #[arg(long, value_name = "DURATION", group = "settings", allow_negative_numbers = true)]
         replace_after: Option<Lifetime>,
     },
@@ -145,7 +143,7 @@ pub enum ClusterCommand {
         #[command(flatten)]
         node: NodeSettings,
     },
-    /// Create a new cluster from this node's data, after most nodes of the old cluster are lost for good. Stop the node
+    /// Create a new cluster from this node's data, after most nodes of the old cluster are permanently lost. Stop the node
     /// first. Says what may be missing, and asks for confirmation.
     Recover {
         /// Confirm that the old cluster is given up.
@@ -156,7 +154,7 @@ pub enum ClusterCommand {
         #[command(flatten)]
         node: NodeSettings,
     },
-    /// Remove nodes that are lost for good, and recover each shard that has no majority without them from its newest
+    /// Remove nodes that are permanently lost, and recover each shard that has no majority without them from its newest
     /// replica. Without --force, only say what would be done.
     RecoverShards {
         /// The names or numbers of the lost nodes.
@@ -166,7 +164,7 @@ pub enum ClusterCommand {
         #[arg(long)]
         force: bool,
     },
-    /// Encrypt the stored private keys with the newest key in `cluster.sealing_key`, which every node must have.
+    /// Re-encrypt the stored private keys with the newest master key in `cluster.sealing_key`, which every node must have.
     ChangeKey,
     /// List the nodes.
     Members,
@@ -265,8 +263,8 @@ fn recover(output: Output, force: bool, authority: RestoreFlags, node: &NodeSett
 fn summed_up(contents: &Contents) -> String {
     let Contents { cluster, namespaces, brokers, retained, sessions, .. } = contents;
     format!(
-        "{namespaces} namespaces, {brokers} brokers, {retained} retained messages, {sessions} sessions. This is a new cluster: \
-         nodes of the old one ({cluster}) join it with an empty data folder"
+        "{namespaces} namespace(s), {brokers} broker(s), {retained} retained message(s), {sessions} session(s). \
+         This is a new cluster: nodes of the old one ({cluster}) join it with an empty data directory"
     )
 }
 
@@ -282,8 +280,8 @@ fn print_founded(output: Output, node: &NodeSettings, founded: &Founded, at: &st
             // Quoted, because the path may contain spaces.
             let quoted = |file: &PathBuf| format!(" --config '{}'", file.display());
             let config = node.config.as_ref().map(quoted).unwrap_or_default();
-            output::print(&format!("Now start this node, with the same settings:\n  rookery serve{config}"));
-            output::print("Then let each other machine join, with settings of its own in FILE:");
+            output::print(&format!("Now start this node, with the same configuration:\n  rookery serve{config}"));
+            output::print("Then let each other machine join, with its own configuration in FILE:");
             // A variable, because other users of the machine can see the arguments of processes.
             output::print(&format!(
                 "  ROOKERY_JOIN_TOKEN={} rookery cluster join {at} --config FILE",
@@ -331,7 +329,7 @@ fn summary(reply: &StatusReply) -> String {
     };
     let problems = problems.iter().map(|problem| format!("  {}", plain(problem)));
     let warnings = reply.warnings.iter().map(|warning| format!("warning: {}", plain(warning)));
-    let bears = (!reply.bears.is_empty()).then(|| format!("bears the loss of: {}", plain(&reply.bears)));
+    let bears = (!reply.bears.is_empty()).then(|| format!("tolerates the loss of: {}", plain(&reply.bears)));
     std::iter::once(first).chain(problems).chain(bears).chain(warnings).collect::<Vec<_>>().join("\n")
 }
 
@@ -362,7 +360,7 @@ mod tests {
         let warned = StatusReply { warnings: vec!["w\u{1b}".into()], ..well.clone() };
         assert!(summary(&warned).ends_with("\nwarning: w\\u{1b}"));
         let bears = StatusReply { bears: "one node".into(), ..well.clone() };
-        assert!(summary(&bears).ends_with("\nbears the loss of: one node"));
+        assert!(summary(&bears).ends_with("\ntolerates the loss of: one node"));
         let ill = StatusReply { problems: vec!["a".into(), "b".into()], ..well.clone() };
         assert_eq!(summary(&ill), "2 problems (seen from node 1, rookery 1):\n  a\n  b");
         let older = StatusReply { ready: false, not_ready_because: "why".into(), ..well };

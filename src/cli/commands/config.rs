@@ -13,11 +13,11 @@ use crate::cli::output::print;
 
 #[derive(Debug, Subcommand)]
 pub enum ConfigCommand {
-    /// Check whether a node on this machine could start with a settings file, and say what is wrong.
+    /// Check whether a node on this machine could start with a configuration file, and say what is wrong.
     ///
     /// Prints the settings that differ from their defaults, and where each is set.
     Check {
-        /// The settings file (TOML).
+        /// The configuration file (TOML).
         file: PathBuf,
     },
     /// Print the reference of all settings, in Markdown.

@@ -54,10 +54,10 @@ pub enum CredentialCommand {
         /// A client ID to issue a credential for; may be repeated.
         #[arg(long, value_name = "ID")]
         client_id: Vec<String>,
-        /// Let each credential admit every client ID. --client-id then gives it a name, for `${username}` and `revoke`.
+        /// Make each credential valid for any client ID. --client-id then gives it a name, for `${username}` and `revoke`.
         #[arg(long)]
         any_client_id: bool,
-        /// The same for the client IDs that begin with this.
+        /// Like --any-client-id, but only for client IDs with this prefix.
         #[arg(long, value_name = "PREFIX", value_parser = clap::builder::NonEmptyStringValueParser::new())]
         client_id_prefix: Option<String>,
         /// How long they are valid: 90s, 15m, 48h, 30d, 1w. A shorter limit of the broker wins. -1: no expiry, whatever
@@ -86,11 +86,11 @@ pub enum CredentialCommand {
         #[arg(long, value_name = "FILE", conflicts_with_all = ["number", "client_id"])]
         csv_in: Option<PathBuf>,
         /// Write the credentials to this new CSV file instead of showing them. If the command is interrupted, run it again:
-        /// it goes on where it stopped.
+        /// it continues where it stopped.
         #[arg(long, value_name = "FILE")]
         csv_out: Option<PathBuf>,
     },
-    /// Revoke credentials: no node admits them any more, and connections that use them are closed.
+    /// Revoke credentials: no node accepts them any more, and connections that use them are closed.
     ///
     /// This does not reach clients with a token of a hub: see `rookery hub key regenerate`.
     Revoke {
@@ -123,7 +123,7 @@ pub enum CredentialCommand {
         #[command(flatten)]
         paging: Paging,
     },
-    /// Delete passwords for good: no node admits them any more, and connections that use them are closed.
+    /// Delete passwords permanently: no node accepts them any more, and connections that use them are closed.
     DeleteCredentials {
         #[command(flatten)]
         which: WhichBroker,

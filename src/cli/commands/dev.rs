@@ -12,25 +12,25 @@ use crate::dev::{self, DevError, DevOptions, Done, Order, PortChoice};
 
 #[derive(Debug, Args)]
 pub struct DevCommand {
-    /// How many nodes, 1 to 9. [default: as many as the folder has; in a new folder 3, or 3 for each region]
+    /// Number of nodes, 1 to 9. [default: as many as the directory has; in a new one 3, or 3 per region]
     #[arg(long)]
     nodes: Option<u64>,
     /// Spread the nodes over these regions, such as eu,us,ap, with round trips of 80 to 150 ms between them.
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     regions: Vec<String>,
-    /// The folder for the data of all nodes.
+    /// The data directory for all nodes.
     #[arg(long, default_value = "rookery-data", alias = "dev-dir", global = true)]
     data_dir: PathBuf,
     /// standard: the usual ports for node 1, and these plus 10000 N for node N up to 5; auto: any free ports.
     #[arg(long, value_enum, default_value = "standard")]
     ports: PortChoice,
-    /// Admit clients without a credential to the demo broker, until `rookery broker anonymous --off`.
+    /// Allow anonymous clients on the demo broker, until `rookery broker anonymous --off`.
     #[arg(long)]
     anonymous: bool,
-    /// Also create this hub, and print its connection string for programs that were written for Azure Web PubSub.
+    /// Also create this hub, and print its connection string for Azure Web PubSub applications.
     #[arg(long, value_name = "NAME", value_parser = hub_name)]
     hub: Option<String>,
-    /// table: text for people; json: one line of JSON.
+    /// table: human-readable text; json: one line of JSON.
     #[arg(long, value_enum, default_value = "table", ignore_case = true, global = true)]
     output: Output,
     #[command(subcommand)]

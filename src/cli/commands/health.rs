@@ -25,20 +25,20 @@ const ANSWER_BYTES: u64 = 64 << 10;
 
 #[derive(Debug, Args)]
 pub struct HealthCommand {
-    /// The `api.http` address of a node. Default port: 7948. Default address: that in the settings, which are read in
-    /// the same way as by `rookery serve`.
+    /// The `api.http` address of a node. Default port: 7948. Default address: the one in the configuration, which is read
+    /// as `rookery serve` reads it.
     #[arg(value_name = "HOST:PORT")]
     at: Option<String>,
-    /// Check only whether the node's process answers. It also answers while it waits for other nodes.
+    /// Check liveness only: whether the process responds, even if it is waiting for other nodes.
     #[arg(long)]
     live: bool,
-    /// Ask again and again until the answer is good.
+    /// Retry until the check succeeds.
     #[arg(long)]
     wait: bool,
     /// With --wait: give up after this time.
     #[arg(long, value_name = "DURATION", requires = "wait", default_value = "5m", value_parser = rookery_base::units::duration)]
     timeout: Duration,
-    /// A TOML file with the node's settings.
+    /// The node's configuration file (TOML).
     #[arg(long, value_name = "FILE", conflicts_with = "at")]
     config: Option<PathBuf>,
 }
@@ -63,7 +63,7 @@ pub fn run(command: &HealthCommand) -> Result<(), Failure> {
 
 fn check(at: &str, path: &str) -> Result<String, Failure> {
     let answer = ask(at, path).map_err(|error| {
-        Failure::unreachable(format!("no answer from {at}: {error}"))
+        Failure::unreachable(format!("no response from {at}: {error}"))
             .hint("check that the node runs and listens on this address (`api.http`)")
     })?;
     verdict(at, &answer)
@@ -73,8 +73,8 @@ fn check(at: &str, path: &str) -> Result<String, Failure> {
 fn configured(command: &HealthCommand) -> Result<String, Failure> {
     let config = Config::load(command.config.as_deref(), std::env::vars_os(), &Flags::default());
     let http = config.map_err(Failure::usage)?.api.http;
-    let http =
-        http.ok_or_else(|| Failure::usage("`api.http` is off in the settings, so the node's health cannot be read"))?;
+    let http = http
+        .ok_or_else(|| Failure::usage("`api.http` is off in the configuration, so the node's health cannot be read"))?;
     Ok(reachable(http).to_string())
 }
 

@@ -35,7 +35,7 @@ pub enum HubCommand {
     Create {
         #[command(flatten)]
         which: Which,
-        /// Admit clients without a token. They have no role unless a connect handler gives them one.
+        /// Accept clients without a token. They have no role unless a connect handler gives them one.
         #[arg(long)]
         anonymous: bool,
         /// Use the keys of HUB, a hub in the same namespace. One connection string then serves both hubs.
@@ -63,11 +63,11 @@ pub enum HubCommand {
         /// Whether clients may connect without a token.
         #[arg(long, required_unless_present = "client_certificates")]
         anonymous: Option<bool>,
-        /// Whether TLS asks clients for a certificate. The connect handler gets it, and must check it.
+        /// Whether TLS requests a client certificate. The connect handler gets it, and must verify it.
         #[arg(long)]
         client_certificates: Option<bool>,
     },
-    /// Delete a hub and its broker. Its connections end.
+    /// Delete a hub and its broker, and close its connections.
     Delete(Which),
     /// Print a Client Access URL.
     Token {
@@ -104,7 +104,7 @@ pub enum HubCommand {
 pub enum KeyCommand {
     /// Print the connection strings with both keys.
     Show(Which),
-    /// Replace one key, in all hubs that share it. Its tokens are refused from now on, and their connections end.
+    /// Replace one key, in all hubs that share it. Its tokens are refused from now on, and their connections are closed.
     Regenerate {
         #[command(flatten)]
         which: Which,
@@ -210,7 +210,7 @@ pub fn run(api: &Api, command: HubCommand) -> Result<(), Failure> {
             let found = call!(api, HubsClient.refusals(which.request()))?;
             output::list(api.output, REFUSAL, &found.refusals);
             if !found.absent.is_empty() {
-                eprintln!("the refusals of {} are missing: no answer", plain(&found.absent.join(" and ")));
+                eprintln!("the refusals of {} are missing: no response", plain(&found.absent.join(" and ")));
             }
         }
     }

@@ -29,7 +29,7 @@ use crate::cli::table::decode;
 
 #[derive(Debug, Subcommand)]
 pub enum ImportCommand {
-    /// Give a broker the users, rights, limits and bridges of a mosquitto. The command can be repeated.
+    /// Import the users, ACLs, limits and bridges of a mosquitto into a broker. The command can be repeated.
     Mosquitto {
         /// Its mosquitto.conf. A file that it names is also looked for beside it.
         file: PathBuf,
@@ -49,7 +49,7 @@ pub struct Choices {
     /// Take the settings of the listener with this port, if the listeners differ.
     #[arg(long, value_name = "PORT")]
     listener: Option<u16>,
-    /// Make no links for its bridges. While the mosquitto runs, both would use the same client IDs.
+    /// Do not import its bridges. While the mosquitto runs, both would use the same client IDs.
     #[arg(long)]
     no_bridges: bool,
     /// Carry `allow_anonymous true` over even if mosquitto listens only on its own machine.
@@ -142,6 +142,6 @@ impl Files for Beside<'_> {
     fn list(&self, folder: &str) -> Result<Vec<String>, String> {
         let names = std::fs::read_dir(self.find(folder))
             .and_then(|all| all.map(|it| Ok(it?.file_name().to_string_lossy().into_owned())).collect());
-        names.map_err(|why| format!("cannot read the folder {folder}: {why}"))
+        names.map_err(|why| format!("cannot read the directory {folder}: {why}"))
     }
 }

@@ -19,7 +19,7 @@ const COLUMNS: &[&str] = &["name", "filter", "direction", "to", "state", "backlo
 /// A link and its broker.
 #[derive(Clone, Debug, Args)]
 pub struct Which {
-    /// The name of the link.
+    /// The name of the bridge.
     name: String,
     #[command(flatten)]
     of: Of,
@@ -34,10 +34,10 @@ pub struct Traffic {
     /// out: to the other broker; in: from there; both.
     #[arg(long, default_value = "out")]
     direction: String,
-    /// How the topics begin at this broker, such as plant/.
+    /// The topic prefix at this broker, such as plant/.
     #[arg(long, value_name = "PREFIX")]
     local_prefix: Option<String>,
-    /// How they begin at the other broker.
+    /// The topic prefix at the other broker.
     #[arg(long, value_name = "PREFIX")]
     remote_prefix: Option<String>,
     /// 2: messages of QoS 1 and 2 arrive once. 1: at least once, for a broker without QoS 2.
@@ -48,7 +48,7 @@ pub struct Traffic {
 /// How a link signs in at a URL.
 #[derive(Clone, Debug, Args)]
 pub struct Credentials {
-    /// The link's client ID there. A Rookery broker wants the one that the token was issued for.
+    /// The bridge's client ID at the other broker. A Rookery broker requires the one that the token was issued for.
     #[arg(long, value_name = "ID")]
     client_id: Option<String>,
     /// Its user name.
@@ -57,7 +57,7 @@ pub struct Credentials {
     /// A file with its password or token.
     #[arg(long, value_name = "FILE", alias = "token-file")]
     password_file: Option<PathBuf>,
-    /// A PEM file with the authority of the server's certificate. [default: those that the nodes trust]
+    /// A PEM file with the CA of the server's certificate. [default: the CAs that the nodes trust]
     #[arg(long, value_name = "FILE")]
     ca: Option<PathBuf>,
     /// A PEM file with a client certificate.
@@ -66,14 +66,14 @@ pub struct Credentials {
     /// A PEM file with its private key.
     #[arg(long, value_name = "FILE", requires = "cert")]
     key: Option<PathBuf>,
-    /// 5.0 or 3.1.1. A new link has 5.0.
+    /// 5.0 or 3.1.1. A new bridge has 5.0.
     #[arg(long, value_name = "VERSION")]
     mqtt_version: Option<String>,
 }
 
 #[derive(Debug, Subcommand)]
 pub enum LinkCommand {
-    /// Carry the messages that match a filter to or from another broker, from now on.
+    /// Create a bridge, which forwards the messages that match a filter to or from another broker.
     Create {
         #[command(flatten)]
         which: Which,
@@ -85,16 +85,16 @@ pub enum LinkCommand {
         #[command(flatten)]
         credentials: Credentials,
     },
-    /// List the links of a broker.
+    /// List the bridges of a broker.
     List {
         #[command(flatten)]
         of: Of,
         #[command(flatten)]
         paging: Paging,
     },
-    /// Describe a link: its state, its backlog and its last error.
+    /// Describe a bridge: its state, its backlog and its last error.
     Describe(Which),
-    /// Replace the URL of a link and all its credentials. Messages that wait are kept.
+    /// Replace the URL of a bridge and all its credentials. Queued messages are kept.
     Update {
         #[command(flatten)]
         which: Which,
@@ -104,11 +104,11 @@ pub enum LinkCommand {
         #[command(flatten)]
         credentials: Credentials,
     },
-    /// Disconnect a link. Its messages wait.
+    /// Disconnect a bridge. Its messages are queued.
     Pause(Which),
-    /// Connect it again.
+    /// Reconnect a paused bridge.
     Resume(Which),
-    /// Delete a link. Messages that wait are dropped.
+    /// Delete a bridge. Queued messages are dropped.
     Delete(Which),
 }
 

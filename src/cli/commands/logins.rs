@@ -14,12 +14,12 @@ use crate::cli::output;
 /// Where clients can log in besides the cluster.
 #[derive(Debug, Args)]
 pub struct LoginRules {
-    /// Ask your login server at this URL whenever a client connects.
+    /// HTTP authentication: call your server at this URL whenever a client connects.
     #[arg(long, value_name = "URL", conflicts_with_all = ["keys", "issuer", "audience", "client_id_claim", "topics_claim"])]
     ask: Option<String>,
     #[command(flatten)]
     headers: HeaderFlags,
-    /// Accept tokens that these keys verify: the URL or the file of a JSON Web Key Set.
+    /// JWT authentication: accept tokens signed by a key of this JSON Web Key Set (JWKS), a URL or a file.
     #[arg(long, value_name = "URL|FILE")]
     keys: Option<String>,
     /// The issuer (`iss`) that tokens must have; may be repeated. With the URL of a key set, this or --audience is needed.
@@ -34,17 +34,18 @@ pub struct LoginRules {
     /// The claim with the topics that a token allows [topicAcl].
     #[arg(long, value_name = "CLAIM", requires = "keys")]
     topics_claim: Option<String>,
-    /// A topic filter to publish to, if the token or the answer has no topics; may be repeated. It may contain
-    /// `${clientid}`, `${username}`, `${sub}` and `${claim.NAME}`. If neither --publish nor --subscribe is given, all topics are allowed.
+    /// A topic filter to publish to, if the token or the response has no topics; may be repeated. It may contain
+    /// `${clientid}`, `${username}`, `${sub}` and `${claim.NAME}`. If neither --publish nor --subscribe is given, all
+    /// topics are allowed.
     #[arg(long, value_name = "FILTER")]
     publish: Vec<String>,
-    /// The same for subscribing.
+    /// A topic filter to subscribe to, with the same rules as --publish.
     #[arg(long, value_name = "FILTER")]
     subscribe: Vec<String>,
     /// Let clients choose their IDs. The login then proves a name: the claim of --client-id-claim, or the user name.
     #[arg(long)]
     any_client_id: bool,
-    /// Accept only what the cluster issued. Connections with other logins are closed.
+    /// Turn external authentication off, and close the connections that used it.
     #[arg(long, conflicts_with_all = ["ask", "keys", "publish", "subscribe", "any_client_id"])]
     off: bool,
 }

@@ -49,14 +49,14 @@ pub enum NamespaceCommand {
         #[command(flatten)]
         condition: Condition,
     },
-    /// Rename a namespace. Host names with the old name go on working until `free-name` gives that up.
+    /// Rename a namespace. Host names with the old name keep working until `free-name` releases it.
     Rename {
         /// Name or ID of the namespace.
         name: String,
         /// The new name.
         new_name: String,
     },
-    /// Give up a former name of a namespace. Host names with it end, and others can take it.
+    /// Release a former name of a namespace. Its host names stop working, and others can take the name.
     FreeName {
         /// Name or ID of the namespace.
         name: String,

@@ -27,7 +27,7 @@ pub struct Which {
 /// What happens to messages that the URL does not take.
 #[derive(Clone, Debug, Args)]
 pub struct DeadLetters {
-    /// Publish messages that the URL does not take to this topic. Without one (""), they are sent until it does.
+    /// The dead-letter topic, for messages that the URL does not accept. Without one (""), they are retried until it does.
     #[arg(long, value_name = "TOPIC")]
     dead_letter_topic: Option<String>,
     /// How often a request may fail before its messages go to that topic, from 2 to 1000. A new subscription has 10.
@@ -73,11 +73,11 @@ pub enum PushCommand {
         #[command(flatten)]
         headers: HeaderFlags,
     },
-    /// Send nothing for now. Messages wait, within the broker's limits for a queue.
+    /// Pause delivery. Messages are queued, within the broker's limits.
     Pause(Which),
-    /// Send the messages that wait. Also ends the wait for the next attempt.
+    /// Resume delivery, and retry at once.
     Resume(Which),
-    /// Delete a push subscription. Messages that wait are dropped.
+    /// Delete a push subscription. Queued messages are dropped.
     Delete(Which),
 }
 

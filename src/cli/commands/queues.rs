@@ -26,21 +26,21 @@ pub struct Which {
 
 #[derive(Debug, Subcommand)]
 pub enum QueueCommand {
-    /// Queue the messages that match a filter, from now on. Workers subscribe to $queue/NAME.
+    /// Queue the messages that match a filter, from now on. Consumers subscribe to $queue/NAME.
     Create {
         #[command(flatten)]
         which: Which,
         /// The topic filter.
         #[arg(long)]
         filter: String,
-        /// Keep messages this long for $replay/NAME/FROM, such as 7d, or -1 for as long as there is room. Without it, a
-        /// message is gone once a worker has finished it.
+        /// Retention period for $replay/NAME/FROM, such as 7d, or -1 for as long as there is room. Without it, a message is
+        /// deleted once a consumer has acknowledged it.
         #[arg(long, value_name = "TIME", allow_negative_numbers = true)]
         keep: Option<Lifetime>,
-        /// Spread the topics over so many partitions, from 1 to 16. One topic stays in one partition. [default: 1]
+        /// Number of partitions, from 1 to 16. One topic stays in one partition. [default: 1]
         #[arg(long, value_name = "NUMBER")]
         partitions: Option<u32>,
-        /// What may wait in each partition, such as 512MB. As much may be kept for replays. [default: 1GB]
+        /// Maximum backlog of each partition, such as 512MB. As much again may be stored for replay. [default: 1GB]
         #[arg(long, value_name = "SIZE", value_parser = units::size)]
         partition_bytes: Option<u64>,
     },

@@ -28,15 +28,15 @@ const FILES_BESIDE: u64 = 2048;
 
 #[derive(Debug, Args)]
 pub(crate) struct ServeCommand {
-    /// A TOML file with the node's settings.
+    /// The node's configuration file (TOML).
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     #[command(flatten)]
     settings: Flags,
-    /// Stop when the parent process ends.
+    /// Stop when the parent process exits.
     #[arg(long, hide = true)]
     with_parent: bool,
-    /// Delay the traffic to other regions, as the `rookery dev` in this folder does.
+    /// Delay the traffic to other regions, as the `rookery dev` in this directory does.
     #[arg(long, value_name = "DIR", hide = true)]
     dev_regions: Option<PathBuf>,
 }

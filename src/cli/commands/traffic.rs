@@ -55,7 +55,7 @@ pub fn topics(TopicsCommand { filter, time, of, api }: TopicsCommand) -> Result<
         ),
     }
     if !sample.absent.is_empty() {
-        tell(&format!("warning: no answer from {}; their messages are missing", plain(&sample.absent.join(", "))));
+        tell(&format!("warning: no response from {}; their messages are missing", plain(&sample.absent.join(", "))));
     } else if !sample.exact {
         tell("these are estimates from a sample, and quiet topics may be missing; a narrower filter shows more");
     }

@@ -78,7 +78,7 @@ pub enum UserCommand {
         #[command(flatten)]
         topics: TopicFlags,
     },
-    /// Change a user's password or topics, and close its connections.
+    /// Change a user's password or topic permissions, and close its connections.
     Update {
         #[command(flatten)]
         which: Which,
@@ -86,7 +86,7 @@ pub enum UserCommand {
         secret: Secret,
         #[command(flatten)]
         topics: TopicFlags,
-        /// Remove its own filters. Those of `broker access` stay.
+        /// Remove its own topic permissions. Those of `broker access` stay.
         #[arg(long, conflicts_with = "TopicFlags")]
         no_filters: bool,
     },

@@ -28,7 +28,7 @@ pub(super) fn remedy(cause: &str) -> &'static str {
     } else if cause.contains("InvalidContentType") {
         "this port has no TLS: write http://"
     } else if cause.contains("certificate") {
-        "set --api-ca to the cluster's certificate authority: pki/ca.crt in the data folder of a node"
+        "set --api-ca to the cluster's CA: pki/ca.crt in the data directory of a node"
     } else {
         "is a node running there? (--endpoint, ROOKERY_ENDPOINT, or `rookery dev`)"
     }

@@ -14,8 +14,10 @@ impl Nodes {
     pub(super) async fn carry_out(&mut self, order: Order, ports: PortChoice) -> Result<Done, DevError> {
         let (regions, said) = (Regions::read(&self.layout)?, |text| Done { text, node: None });
         match order {
-            Order::Cut { region } => regions.cut_off(&region).map(|()| said(format!("the region {region} is cut off"))),
-            Order::Heal => regions.heal().map(|()| said("no region is cut off".to_owned())),
+            Order::Cut { region } => {
+                regions.cut_off(&region).map(|()| said(format!("the region {region} is partitioned from the others")))
+            }
+            Order::Heal => regions.heal().map(|()| said("all network partitions are healed".to_owned())),
             Order::Kill { node } => self.kill(self.find(&node)?).await.map(said),
             Order::Start { node } => self.start_later(self.find(&node)?, &regions).await,
             Order::Add { region } => self.add(region, &regions, ports).await,
@@ -76,7 +78,9 @@ impl Nodes {
         region.iter().try_for_each(|region| regions.check(region))?;
         let region = region.as_deref().unwrap_or(regions.of_node(id));
         let Some(&through) = self.connected(regions)?.first().filter(|_| !regions.is_cut_off(region)) else {
-            return refused("the new node would reach no majority: start the nodes, or heal the cut".to_owned());
+            return refused(
+                "the new node would reach no majority: start the nodes, or heal the network partition".to_owned(),
+            );
         };
         let file = self.layout.config_file(id);
         let ports = Ports::choose(id, ports, &mut self.claims).map_err(DevError::io(&file))?;

@@ -44,7 +44,7 @@ test("the link leads to a message, a dead node and the reason of a refusal", asy
   await go(page, "Cluster");
   await shell("rookery dev kill 3 --data-dir .");
   await sees(row(page, "node-2"), "no majority");
-  assert.doesNotMatch(await card(page, "Health").innerText(), /survives/);
+  assert.doesNotMatch(await card(page, "Health").innerText(), /Tolerates/);
   await press(page, "Sign out");
   await sees(page, "Welcome to Rookery");
 

@@ -58,14 +58,14 @@ test("each form does what its command does, and deleting asks first", async () =
     ["Namespaces", "namespace describe", { Description: `-${MARKUP}` }],
     ["Brokers", "broker describe", { Description: "$(exit 1)", "Lifetime of credentials": "2" }],
     ["Users", "user describe --broker hello", { Password: "pass", Publish: "a/#\nb c/+", Deny: "a/x" }],
-    ["Queues", "queue describe --broker hello", { Filter: "jobs/#", "Keep for replays": "1", Partitions: "2" }],
+    ["Queues", "queue describe --broker hello", { Filter: "jobs/#", Retention: "1", Partitions: "2" }],
     [
       "Push subscriptions",
       "push describe --broker hello",
       { Filter: "p/#", URL: failingUrl, "Dead letter topic": "dead", Attempts: "3", Headers: "X-Key: a b" },
     ],
     [
-      "Links",
+      "Bridges",
       "link describe --broker hello",
       { Filter: "l/#", URL: `mqtt://${info.nodes[1].mqtt}`, "User name": "ann", Password: await issue("other") },
     ],
@@ -203,7 +203,7 @@ test("a client is found, traced and kicked", async () => {
   await page.goBack();
   await press(page, "Kick");
   await confirm(page);
-  await sees(card(page, id), "away");
+  await sees(card(page, id), "offline");
   await dots.publishAsync("orders/2", "x", { qos: 1 });
   await sees(card(page, id), /^Queued\s*1$/);
 });
@@ -236,8 +236,8 @@ test("the client to try needs no API token, and says why it is refused", async (
 
 test("a hook and a hub show their last errors", async () => {
   const page = await open();
-  await go(page, "Hook");
-  await press(page, "Set a hook");
+  await go(page, "Webhook");
+  await press(page, "Set a webhook");
   await confirm(page, { URL: failingUrl, Topics: "checked/#" });
   await assert.rejects((await device(3, "hooked")).publishAsync("checked/1", "x", { qos: 1 }));
   await page.reload();

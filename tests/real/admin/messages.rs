@@ -74,7 +74,7 @@ async fn requests_are_answered(cluster: &Cluster) {
         assert_eq!(tokio::join!(said(cluster, &line), answer).0, "on\n");
         fails(cluster, &format!("request nobody x -q 1 {way}"), 1, "nobody subscribes").await;
     }
-    fails(cluster, "request lamp x --timeout 100ms", 4, "no answer came").await;
+    fails(cluster, "request lamp x --timeout 100ms", 4, "no response came").await;
 }
 
 async fn retained_messages_are_listed_and_deleted(cluster: &Cluster, viewer: &str) {
@@ -136,7 +136,7 @@ async fn errors_name_their_causes(cluster: &Cluster) {
     )
     .await;
     fails(cluster, "namespace list --context two", 3, "this port has no TLS").await;
-    fails(cluster, &format!("health {} --wait --timeout 300ms", free_address()), 3, "no answer").await;
+    fails(cluster, &format!("health {} --wait --timeout 300ms", free_address()), 3, "no response").await;
 
     let broker =
         json(cluster, "broker create second --auth-type MTLS --set queue_bytes=64MiB --set queue_age_s=30d").await;

@@ -92,7 +92,7 @@ async fn remove(cluster: &Cluster, node: &str) {
         Ok(_) => true,
         Err(error) if error.to_string().contains("there is no node") => true,
         Err(error) => {
-            assert!(error.to_string().contains("goes on by itself"), "{error}");
+            assert!(error.to_string().contains("continues by itself"), "{error}");
             false
         }
     };

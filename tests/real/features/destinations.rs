@@ -61,7 +61,7 @@ async fn a_destination_is_tried_with_the_variables_of_the_node() {
     let sends = key(&cluster, "create in --destination s3://lake/in --seal-age 100ms --check").await;
 
     let refused = try_ingest(&cluster, &format!("update in --s3-endpoint {other} --check")).await.expect_err("fails");
-    assert!(refused.contains("nothing was changed") && refused.contains("no authority that this node"), "{refused}");
+    assert!(refused.contains("nothing was changed") && refused.contains("no CA that this node"), "{refused}");
     let said = warnings(&cluster, &format!("update in --s3-endpoint {url} --s3-access-key-id wrong")).await;
     assert!(said.starts_with("warning: ") && said.contains("does not know the access key"), "{said}");
     assert_eq!(ingest(&cluster, "status in").await["state"], "retrying");

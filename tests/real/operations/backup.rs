@@ -102,7 +102,7 @@ async fn an_interrupted_recovery_goes_on(folder: &Path, backup: &Path) {
         assert!(said(&refused).contains("was interrupted: run `rookery cluster recover"), "{refused:?}");
     }
     let recovered = recover(Path::new(&config), "").await;
-    assert!(recovered.status.success() && said(&recovered).contains("1 brokers"), "{recovered:?}");
+    assert!(recovered.status.success() && said(&recovered).contains("1 broker(s)"), "{recovered:?}");
     assert!(data.join("node.json").exists() && !data.join("recovery.backup").exists());
 }
 
@@ -152,7 +152,7 @@ async fn the_last_node_founds_a_new_cluster_with_what_it_has() {
     let mut old = Command::new(PROGRAM);
     old.args(["serve", "--config"]).arg(cluster.folder().join("node-1.toml")).stderr(log).kill_on_drop(true);
     let _old = old.spawn().expect("starts");
-    let stays_out = async || cluster.log(1).contains("another node or program answers there");
+    let stays_out = async || cluster.log(1).contains("another node or program responds there");
     until("the old node is turned away", stays_out).await.unwrap_or_else(|error| panic!("{error}"));
     let status = cluster.status(3).await.expect("answers");
     assert!(status.groups.iter().all(|group| group.voters == [1] && group.leader == Some(1)), "{status:?}");

@@ -75,7 +75,7 @@ fn six_nodes_lose_three_in_turn(replicas: u32) {
                 messages.extend(s.queue_at(witness));
                 if turn == 0 {
                     assert_eq!(s.voters(SHARD), first, "nothing moves within the grace time");
-                    s.must_say(witness, "once it has been away for 10s");
+                    s.must_say(witness, "once it has been offline for 10s");
                 }
                 s.run(if turn < 2 { 14_000 } else { 0 });
             }

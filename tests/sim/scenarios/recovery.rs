@@ -49,7 +49,7 @@ fn a_shard_goes_on_from_a_replica_that_is_behind_and_no_client_id_is_served_twic
             let unknown = s.up("bob", other);
             s.refuses_recovery(other, &lost, "has a lease");
             lost.into_iter().for_each(|node| s.ended(node));
-            s.refuses_recovery(other, &lost[..1], "does not answer");
+            s.refuses_recovery(other, &lost[..1], "does not respond");
             let plan = s.recover(other, &lost, false).expect("a plan");
             assert!(matches!(&plan.shards[..], [it] if it.source == format!("node-{last}")), "{plan:?}");
             assert!(!plan.done && s.is_up(unknown));

@@ -58,7 +58,7 @@ impl Verdict {
             return Ok(Self::default());
         }
         let read = serde_json::from_slice::<Option<Self>>(body);
-        read.map(Option::unwrap_or_default).map_err(|why| format!("the connect handler's answer is not valid: {why}"))
+        read.map(Option::unwrap_or_default).map_err(|why| format!("the connect handler's response is not valid: {why}"))
     }
 
     /// The client as the token and the handler describe it.

@@ -157,7 +157,7 @@ impl fmt::Debug for ClientCa {
 /// # Errors
 /// There is none or too many, or one is not an authority's.
 pub fn check_authorities(pem: &str) -> Result<String, PkiError> {
-    let wrong = |why: &str| PkiError::unreadable("certificate of an authority", why);
+    let wrong = |why: &str| PkiError::unreadable("certificate of a CA", why);
     let found = authorities(pem)?;
     if found.is_empty() || found.len() > MAX_AUTHORITIES {
         return Err(wrong(&format!("it must have 1 to {MAX_AUTHORITIES} certificates")));
@@ -176,7 +176,7 @@ pub fn check_authorities(pem: &str) -> Result<String, PkiError> {
 
 pub(super) fn authorities(pem: &str) -> Result<Vec<CertificateDer<'static>>, PkiError> {
     let all = CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<_, _>>();
-    all.map_err(|e| PkiError::unreadable("certificate of an authority", e))
+    all.map_err(|e| PkiError::unreadable("certificate of a CA", e))
 }
 
 /// As [`super::server_config_for_clients`], and asks for a client certificate. The handshake only proves that the client

@@ -60,7 +60,7 @@ fn read(der: &[u8], trusted: &[X509Certificate<'_>]) -> Result<Crl, PkiError> {
     let mut named = trusted.iter().filter(|it| fingerprint(it.subject(), &[]) == fingerprint(issuer, &[])).peekable();
     let is_verified = named.peek().is_some();
     if is_verified && !named.any(|it| list.verify_signature(it.public_key()).is_ok()) {
-        return Err(unreadable(format!("the broker's authority {issuer} has not signed it")));
+        return Err(unreadable(format!("the broker's CA {issuer} has not signed it")));
     }
     let scopes = [OID_X509_EXT_AUTHORITY_KEY_IDENTIFIER, OID_X509_EXT_ISSUER_DISTRIBUTION_POINT];
     let scope = list.extensions().iter().filter(|it| scopes.contains(&it.oid)).flat_map(|it| it.value).copied();

@@ -74,7 +74,7 @@ pub enum PkiError {
     #[error("the certificate has expired")]
     Expired,
     /// The authority that has signed it has expired.
-    #[error("the broker's authority has expired")]
+    #[error("the broker's CA has expired")]
     AuthorityExpired,
     /// The broker does not allow X.509 version 1.
     #[error("it has X.509 version 1, which needs `rookery broker certificates --version-1`")]

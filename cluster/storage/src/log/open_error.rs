@@ -50,8 +50,8 @@ pub enum LogOpenError {
 /// Advice for a replica whose log cannot be used. If an operator did this on most nodes, data that only those nodes had
 /// would be lost.
 pub(crate) const REJOIN: &str = "nothing was changed; if the other nodes still serve clients, they have this data: \
- remove this node there (`rookery cluster remove`), move its data folder away and join it again; if they report the \
- same error, delete nothing, and restore the data folders of all nodes from copies of the same moment";
+ remove this node there (`rookery cluster remove`), move its data directory away and join it again; if they report the \
+ same error, delete nothing, and restore the data directories of all nodes from copies of the same moment";
 
 impl LogOpenError {
     /// Whether the disk was full. In that case nothing is damaged.

@@ -26,7 +26,7 @@ const HEADERS = { name: "headers", flag: "header" };
 function changesOf(scope, noun, parameter, name) {
   /** @param {string} verb */
   return (verb) => ({
-    title: `${verb} the ${parameter} ${name}`,
+    title: `${verb} the ${parameter === "link" ? "bridge" : parameter} ${name}`,
     request: { ...scope, [parameter]: name },
     command: inBroker(scope, `${noun} ${verb.toLowerCase()}`, [name]),
   });
@@ -42,7 +42,7 @@ export function queuesPage({ scope, signal }) {
       State: stateBadge(queue.state),
       Messages: queue.messages,
       Lag: queue.lag,
-      Workers: queue.workers,
+      Consumers: queue.workers,
       Size: size(queue.bytes),
       Oldest: queue.messages > 0 && duration(queue.oldest_age_ms),
       Actions: [
@@ -52,7 +52,7 @@ export function queuesPage({ scope, signal }) {
         }),
         action("Delete", "deleteQueue", {
           ...change("Delete"),
-          warning: "All its messages are lost, and its readers are disconnected.",
+          warning: "All its messages are lost, and its consumers are disconnected.",
         }),
       ],
     };
@@ -60,7 +60,7 @@ export function queuesPage({ scope, signal }) {
   return listCard(signal, {
     title: `Queues of ${scope.broker}`,
     about:
-      "A queue keeps matching messages until a worker has finished them. The lag counts those that no worker has now.",
+      "A queue stores matching messages until a consumer acknowledges them. The lag counts those not yet dispatched.",
     tools: action("New queue", "createQueue", {
       title: "Create a queue",
       request: scope,
@@ -68,7 +68,7 @@ export function queuesPage({ scope, signal }) {
       fields: [
         "name",
         "filter",
-        durationField("keep_s", "Keep for replays", "Empty: only until a worker has finished them."),
+        durationField("keep_s", "Retention", "For replay. Empty: only until a consumer acknowledges them."),
         "partitions",
       ],
     }),
@@ -134,16 +134,16 @@ export function linksPage({ scope, signal }) {
           : action("Pause", "pauseLink", change("Pause")),
         action("Delete", "deleteLink", {
           ...change("Delete"),
-          warning: "The messages that it has not carried are lost.",
+          warning: "The messages that it has not forwarded are lost.",
         }),
       ],
     };
   }
   return listCard(signal, {
-    title: `Links of ${scope.broker}`,
-    about: "A link carries messages to or from another MQTT broker, and buffers them through a cut.",
-    tools: action("New link", "createLink", {
-      title: "Create a link",
+    title: `Bridges of ${scope.broker}`,
+    about: "A bridge forwards messages to or from another MQTT broker, and buffers them during a network partition.",
+    tools: action("New bridge", "createLink", {
+      title: "Create a bridge",
       request: scope,
       command: inBroker(scope, "link create"),
       fields: [
@@ -191,7 +191,7 @@ export function ingestsPage({ scope, query, signal }) {
   }
   return listCard(signal, {
     title: `Ingests of ${scope.broker}`,
-    about: "An ingest delivers what devices send to S3 or a folder. `rookery ingest view` turns it into tables.",
+    about: "An ingest delivers what devices send to S3 or a directory. `rookery ingest view` turns it into tables.",
     tools: action("New ingest", "createIngest", {
       title: "Create an ingest",
       request: scope,
@@ -200,7 +200,7 @@ export function ingestsPage({ scope, query, signal }) {
         "name",
         {
           name: "destination",
-          hint: "`s3://BUCKET/PREFIX`, or the absolute path of a folder in the nodes' `ingest.folder`.",
+          hint: "`s3://BUCKET/PREFIX`, or the absolute path of a directory in the nodes' `ingest.folder`.",
         },
         "replicated",
         "s3_endpoint",

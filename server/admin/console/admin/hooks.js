@@ -27,8 +27,8 @@ async function hook(scope) {
   const url = broker.on_publish?.url;
   const topics = broker.on_publish_topics.length > 0 ? broker.on_publish_topics : ["#"];
   const tools = [
-    action(url ? "Edit" : "Set a hook", "updateBroker", {
-      title: "Set the on-publish hook",
+    action(url ? "Edit" : "Set a webhook", "updateBroker", {
+      title: "Set the on-publish webhook",
       request: scope,
       command: inNamespace(scope, "broker update", [scope.broker]),
       fields: [
@@ -40,8 +40,8 @@ async function hook(scope) {
     }),
     url &&
       action("Remove", "updateBroker", {
-        title: "Remove the on-publish hook",
-        warning: "Messages then reach their subscribers unchecked. The hook's headers are lost.",
+        title: "Remove the on-publish webhook",
+        warning: "Messages then reach their subscribers unchecked. The webhook's headers are lost.",
         request: { ...scope, on_publish: null },
         command: inNamespace(scope, "broker update", [scope.broker], { "on-publish-url": "" }),
       }),
@@ -56,7 +56,7 @@ async function hook(scope) {
   const content = url
     ? [settings, facts(lastRequest(status.on_publish)), absent(status.absent)]
     : h("p", { class: "empty" }, "None yet.");
-  return card(`On-publish hook of ${scope.broker}`, tools, about, content);
+  return card(`On-publish webhook of ${scope.broker}`, tools, about, content);
 }
 
 /** @param {Visit} visit */
@@ -152,7 +152,7 @@ export function hubsPage({ scope, query, signal }) {
         }),
         action("Delete", "deleteHub", {
           title: `Delete the hub ${name}`,
-          warning: "Its clients are disconnected. Its keys and its broker are lost for good.",
+          warning: "Its clients are disconnected. Its keys and its broker are permanently deleted.",
           request: { ...scope, hub: name },
           command: inNamespace(scope, "hub delete", [name]),
         }),

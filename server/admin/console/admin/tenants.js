@@ -88,8 +88,8 @@ export function brokersPage({ scope, signal }) {
           action("Delete", "deleteBroker", {
             title: `Delete the broker ${name}`,
             warning:
-              "Its clients are disconnected. All that it has is lost for good: messages, sessions, credentials, users, queues, " +
-              "push subscriptions, links and ingests.",
+              "Its clients are disconnected. This permanently deletes its messages, sessions, credentials, users, queues, " +
+              "push subscriptions, bridges and ingests.",
             request: { ...scope, broker: name },
             command: inNamespace(scope, "broker delete", [name]),
           }),

@@ -18,7 +18,7 @@ const OWN_PAGES = Object.entries({ "$queue/": "queues", "$push/": "push", "$link
 const NEVER_EXPIRES = 2 ** 32 - 1;
 
 /** @param {Client} client */
-const state = ({ state }) => badge(state === "connected" ? "good" : "plain", state);
+const state = ({ state }) => badge(state === "connected" ? "good" : "plain", state === "away" ? "offline" : state);
 
 /**
  * Queues, push subscriptions and links have client IDs too, but pages of their own.
@@ -41,7 +41,7 @@ function list({ scope, signal }) {
     const found = await call("listClients", { ...scope, prefix: prefix.value, after: pager.position, limit: 50 });
     const empty = prefix.value
       ? "No client ID begins with this."
-      : "No client is connected, and no session waits for one.";
+      : "No client is connected, and there is no persistent session.";
     const clients = table(found.clients, empty, (client) => ({
       "Client ID": clientLink(client.client_id),
       State: state(client),

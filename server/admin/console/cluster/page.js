@@ -53,7 +53,7 @@ function health(status, members) {
     problems.length > 0 ? badge("bad", count(problems.length, "problem")) : badge("good", "healthy"),
     facts({
       "Nodes that serve": !status.in_minority && `${serving} of ${members.length}`,
-      "Losses that it survives": !status.in_minority && bears,
+      "Tolerates the loss of": !status.in_minority && bears,
       "As seen by": members.find((member) => member.id === status.node)?.name,
     }),
     problems.map((text) => notice("bad", text)),

@@ -140,7 +140,7 @@ export class Client {
   }
 
   #ping() {
-    if (!this.#hasHeard) return this.#end(new Error("the node does not answer"));
+    if (!this.#hasHeard) return this.#end(new Error("the node does not respond"));
     this.#hasHeard = false;
     this.#send(mqtt.PINGREQ, 0);
   }

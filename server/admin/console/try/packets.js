@@ -20,7 +20,7 @@ export const twoBytes = (number) => [number >> 8, number & 0xff];
 /** @param {string} text */
 export function string(text) {
   const bytes = new TextEncoder().encode(text);
-  if (bytes.length > 0xffff) throw new Error("MQTT allows 65,535 bytes for such a text");
+  if (bytes.length > 0xffff) throw new Error("MQTT allows 65,535 bytes for such a string");
   return [...twoBytes(bytes.length), ...bytes];
 }
 

@@ -66,7 +66,7 @@ impl Seen<'_> {
             (needed, all) if needed == all => "them".to_owned(),
             (needed, _) => format!("{needed} of them"),
         };
-        Some(format!("no majority: {names} {are} down or cut off. Start {start}"))
+        Some(format!("no majority: {names} {are} down or unreachable. Start {start}"))
     }
 
     pub fn state_of(&self, node: NodeId) -> Option<MemberState> {

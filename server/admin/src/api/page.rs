@@ -84,7 +84,7 @@ impl<'a> Page<'a> {
 
     /// The position of the last row before this page, unless it is the first page.
     pub(crate) fn start(self) -> Result<Option<Position>, ApiError> {
-        let wrong = || ApiError::invalid("after must be the `next` of an answer");
+        let wrong = || ApiError::invalid("after must be the `next` of a response");
         if self.after.is_empty() { Ok(None) } else { position(self.after).map(Some).ok_or_else(wrong) }
     }
 

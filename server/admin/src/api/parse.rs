@@ -98,7 +98,7 @@ pub fn request_id(text: &str) -> ApiResult<Option<RequestId>> {
 /// Parses the time at which something was last changed; `None` if it is empty.
 pub fn modified_on(text: &str) -> ApiResult<Option<UnixMillis>> {
     match from_rfc3339(text) {
-        None if !text.is_empty() => Err(ApiError::invalid("unchanged_since must be the `modified_on` of an answer")),
+        None if !text.is_empty() => Err(ApiError::invalid("unchanged_since must be the `modified_on` of a response")),
         time => Ok(time),
     }
 }

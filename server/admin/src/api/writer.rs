@@ -124,7 +124,7 @@ impl Writer {
         for home in self.homes_serving_cut_off().into_iter().filter_map(|home| self.state.home(home)) {
             if !self.everywhere.in_home(home.id, index).await {
                 let message = format!(
-                    "committed, but the home {} has not confirmed; if it is cut off, it serves without this change until the cut ends or the cut-off limit is over",
+                    "committed, but the home {} has not confirmed; during a network partition, it serves without this change until the partition heals or the cut-off limit is over",
                     home.region
                 );
                 return Err(ApiError::new(ApiErrorKind::NotEverywhere, message));

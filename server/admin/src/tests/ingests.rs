@@ -109,5 +109,5 @@ async fn only_an_administrator_of_the_cluster_chooses_a_folder() {
     assert_eq!(world.done(create("i")).await["destination"], "/lake");
     let token = World::token_of(&world.metadata, Scope::Account(AccountId(1))).await;
     let (status, refused) = World { token, ..world }.rest(create("other")).await;
-    assert!(status == 403 && refused.to_string().contains("may choose a folder"), "{refused}");
+    assert!(status == 403 && refused.to_string().contains("may choose a directory"), "{refused}");
 }

@@ -134,7 +134,7 @@ async fn bad_input_is_refused_with_the_name_of_the_field() {
     for (asked, status, code, named) in [
         (post("", json!({"name": "a", "colour": "red"})), 400, 1000, "\"colour\""),
         (post("", json!({"description": "no name"})), 400, 1000, "name is missing"),
-        (post("", json!({"name": 5})), 400, 1000, "name must be a text"),
+        (post("", json!({"name": 5})), 400, 1000, "name must be a string"),
         (post("", json!({"name": "no_good"})), 400, 1000, "a name has only"),
         (post("", json!({"name": "demo"})), 400, 1011, "demo already exists"),
         (post("", json!(["name"])), 400, 1001, "JSON object"),

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 /// What is wrong with a payload that is neither a string nor an array of bytes.
-const NO_PAYLOAD: &str = "the payload is neither a text nor bytes";
+const NO_PAYLOAD: &str = "the payload is neither a string nor bytes";
 
 /// A message in a request to a hook, or in one of a push subscription.
 #[derive(Serialize)]
@@ -115,7 +115,7 @@ pub fn decisions(messages: &[&HookMessage], answer: &[u8]) -> Result<Vec<Decisio
     let reader = Reader { messages, decisions: vec![Decision::Drop; messages.len()] };
     let mut json = serde_json::Deserializer::from_slice(answer);
     let decisions = json.deserialize_seq(reader).and_then(|decisions| json.end().map(|()| decisions));
-    decisions.map_err(|error| format!("the answer is no JSON array: {error}"))
+    decisions.map_err(|error| format!("the response is no JSON array: {error}"))
 }
 
 /// Reads an answer entry by entry. The entries stay JSON until their members are needed: as a tree of values, an answer
@@ -162,7 +162,7 @@ impl Reader<'_> {
         let Some(message) = self.messages.get(mid) else { return };
         self.decisions[mid] = match self.decisions[mid] {
             Decision::Drop => decide(message, &returned).unwrap_or_else(Decision::Invalid),
-            _ => Decision::Invalid("the answer has the same mid twice"),
+            _ => Decision::Invalid("the response has the same mid twice"),
         };
     }
 }
@@ -286,10 +286,10 @@ mod tests {
         for (at, returned, expected) in [
             (0, json!({"mid": 0, "topic": "a/c", "payload": "t"}), "the topic was changed"),
             (0, json!({"mid": 0, "payload": "t"}), "the topic was changed"),
-            (0, json!({"mid": 0, "topic": "a/b"}), "neither a text"),
-            (0, entry(0, json!(null)), "neither a text"),
-            (0, entry(0, json!({})), "neither a text"),
-            (0, entry(0, json!({"0": 256})), "neither a text"),
+            (0, json!({"mid": 0, "topic": "a/b"}), "neither a string"),
+            (0, entry(0, json!(null)), "neither a string"),
+            (0, entry(0, json!({})), "neither a string"),
+            (0, entry(0, json!({"0": 256})), "neither a string"),
             (1, entry(1, json!("no base64")), "must be base64"),
             (2, entry(2, json!({"0": 255})), "the new payload is not"),
         ] {
@@ -320,7 +320,9 @@ mod tests {
     fn json_that_is_no_rust_value_is_wrong_for_its_own_message_only() {
         let all = [&message(b"t"), &message(b"t")];
         let deep = ["{\"\":".repeat(1000), "0".to_owned(), "}".repeat(1000)].concat();
-        for (payload, why) in [("\"\\ud83d\"", "surrogate"), ("1e999", "neither a text"), (&*deep, "neither a text")] {
+        for (payload, why) in
+            [("\"\\ud83d\"", "surrogate"), ("1e999", "neither a string"), (&*deep, "neither a string")]
+        {
             let wrong = format!(r#"{{"mid": 0, "topic": "a/b", "payload": {payload}}}"#);
             let right = format!(r#"{{"mid": 1, "topic": "a/b", "payload": "t", "more": {payload}}}"#);
             let decided = decisions(&all, format!("[{payload}, {wrong}, {right}]").as_bytes()).unwrap();

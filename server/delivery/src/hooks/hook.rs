@@ -140,7 +140,7 @@ impl Hook {
         }
         let answer = answer.map_err(|error| (Outcome::of(&error), error.to_string()))?;
         if answer.status != 200 {
-            return Err((Outcome::Status, format!("it answered with the HTTP status {}", answer.status)));
+            return Err((Outcome::Status, format!("it responded with the HTTP status {}", answer.status)));
         }
         batch::decisions(messages, &answer.body).map_err(|why| (Outcome::Invalid, why))
     }

@@ -1,5 +1,5 @@
 //! Asks on-publish hooks about messages. A hook is a web server of a tenant. It gets each message of the tenant's
-//! broker before any subscriber does, and returns those that may go on. docs/guides/hooks.md describes the requests.
+//! broker before any subscriber does, and returns those that may go on. docs/reference/webhooks.md describes the requests.
 //!
 //! `queue` decides which messages make up a request, and when it begins. `batch` writes the request's body and
 //! reads the answer. Both are pure. [`hook`] sends one request, and [`driver`] those of all brokers.

@@ -37,7 +37,7 @@ fn client(peers: &SharedPeers, node: NodeId) -> Result<Client<Channel>, String> 
 }
 
 async fn in_time<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, String> {
-    let answer = tokio::time::timeout(ANSWER, call).await.map_err(|_| "it does not answer in time")?;
+    let answer = tokio::time::timeout(ANSWER, call).await.map_err(|_| "it does not respond in time")?;
     answer.map(Response::into_inner).map_err(|status| status.message().to_owned())
 }
 

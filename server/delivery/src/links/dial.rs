@@ -115,7 +115,7 @@ impl Dialer {
             let most = if server.is_some() { self.read_bytes(link) } else { MAX_PACKET };
             Connection::open(stream, Connect { version, ..connect }, most).await.map_err(text)
         };
-        let late = |_| format!("it did not admit the link within {} s", CONNECT_TIMEOUT.as_secs());
+        let late = |_| format!("it did not accept the bridge within {} s", CONNECT_TIMEOUT.as_secs());
         let (connection, connack) = timeout(CONNECT_TIMEOUT, opened).await.map_err(late)??;
         let said = connack.properties;
         let own_name = said.user_properties.iter().find(|(name, _)| name == LINK).map(|(_, id)| id);

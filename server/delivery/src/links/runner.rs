@@ -151,7 +151,7 @@ impl Runner<'_> {
         let remote = self.resume(Side::Remote, self.dialer.window(self.link, Side::Local), history).await?;
         let local = self.resume(Side::Local, remote.window, history).await?;
         if local.terms.name == remote.terms.name {
-            return Err((Side::Remote, "it has the ID of the link's own broker".to_owned()));
+            return Err((Side::Remote, "it has the ID of the bridge's own broker".to_owned()));
         }
         let ends = [local, remote];
         history.is_stale.iter_mut().zip(&ends).for_each(|(is_stale, end)| *is_stale &= end.had_session);
@@ -167,7 +167,7 @@ impl Runner<'_> {
         history.is_stale[side.other() as usize] |= !opened.had_session;
         if !opened.had_session && history.dequeued[side as usize] > 0 {
             let error =
-                self.note_error(&format!("{} has lost the link's session, and the messages in it", side.name()));
+                self.note_error(&format!("{} has lost the bridge's session, and the messages in it", side.name()));
             tracing::warn!(broker = %self.link.broker, link = %self.link.name, error, "a link may have missed messages");
         }
         Ok(opened)

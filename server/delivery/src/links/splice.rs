@@ -213,7 +213,7 @@ impl<'a> Splice<'a> {
     fn send(&self, from: Side, mut message: Box<Publish>, out: &mut Outputs<'_>) -> Result<Option<PacketId>, String> {
         let target = &self.terms[from.other() as usize];
         if !self.topics.translate(from, &mut message) {
-            return Err(format!("the link has no name there for the topic {:?}", cut(&message.topic)));
+            return Err(format!("the bridge has no name there for the topic {:?}", cut(&message.topic)));
         }
         message.qos = message.qos.min(target.max_qos).min(self.topics.qos);
         let id = message.packet_id.filter(|_| message.qos != QoS::AtMostOnce);

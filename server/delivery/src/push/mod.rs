@@ -1,4 +1,4 @@
-//! Runs push subscriptions: sends the messages that match a filter to a tenant's URL. docs/guides/push.md describes
+//! Runs push subscriptions: sends the messages that match a filter to a tenant's URL. docs/reference/webhooks.md describes
 //! the requests.
 //!
 //! A push subscription is the session of an MQTT client inside a node. Messages wait in that session's queue. Only one

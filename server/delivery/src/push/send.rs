@@ -55,7 +55,7 @@ pub async fn to_url(parts: &Parts, state: &State, push: &Push, messages: &[Taken
         Ok(status) => match Failure::of(status) {
             None => (Outcome::Answered, Sent::Delivered(messages.len())),
             Some(why) => {
-                (Outcome::Status, Sent::Failed(why, format!("the URL answered with the HTTP status {status}")))
+                (Outcome::Status, Sent::Failed(why, format!("the URL responded with the HTTP status {status}")))
             }
         },
         Err((outcome, error)) => (outcome, Sent::Failed(Failure::Unavailable, error)),
@@ -154,7 +154,7 @@ fn fate_of(outcome: &Published, whole: bool) -> Result<Fate, &str> {
         Published::Taken(ReasonCode::NO_MATCHING_SUBSCRIBERS) => Ok(Fate::DeadLetterUnheard),
         Published::Taken(_) if whole => Ok(Fate::DeadLetter),
         Published::Taken(_) => Ok(Fate::DeadLetterCut),
-        Published::Unknown => Err("another node does not answer"),
+        Published::Unknown => Err("another node does not respond"),
         Published::Refused(why) => match why.reason {
             // The hook has made the letter too large. That would happen again.
             ReasonCode::IMPLEMENTATION_SPECIFIC => Ok(Fate::DeadLetterRefused),

@@ -126,7 +126,7 @@ impl Admission {
     /// Asks the login server of `broker`, and remembers its answer. `None`: the client has hung up before its turn.
     async fn ask_server(&self, broker: BrokerId, waiting: &Waiting, request: &AuthRequest) -> Option<ServerAnswer> {
         let Some(_turn) = waiting.turn().await else {
-            return Some(Err(Denied::NoAnswer("too many clients wait for the login server".to_owned())));
+            return Some(Err(Denied::NoAnswer("too many clients wait for the authentication server".to_owned())));
         };
         if request.is_abandoned() {
             return None;

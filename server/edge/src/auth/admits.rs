@@ -142,8 +142,8 @@ pub enum Denied {
     Revoked,
     /// The broker wants a certificate, and the client has none.
     #[error(
-        "no client certificate: the broker wants one, and a client is asked for it only if it connects with TLS and the \
-         broker's host name"
+        "no client certificate: the broker requires one, and a client is asked for it only if it connects with TLS and \
+         the broker's host name (SNI)"
     )]
     NoCertificate,
     /// Its certificate is not good for the broker.
@@ -162,10 +162,10 @@ pub enum Denied {
     #[error("the token was signed by a key that is not in the broker's key set")]
     UnknownLoginKey,
     /// The broker's login server has not been asked yet.
-    #[error("the login server was not asked")]
+    #[error("the authentication server was not called")]
     NotAsked,
     /// The broker's login server refused the client.
-    #[error("the login server refused the client")]
+    #[error("the authentication server refused the client")]
     LoginRefused,
     /// The broker's login server gave no usable answer.
     #[error("{0}")]

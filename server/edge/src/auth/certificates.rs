@@ -258,9 +258,7 @@ pub fn still_certified(state: &State, broker: BrokerId, known: &Certificate, now
     }
     match state.client_auth(broker) {
         Some(auth) if auth.since == known.checked && known.rules == rules_for(state, broker, &known.name) => Ok(()),
-        _ => {
-            Err(Denied::BadCertificate("the broker's authority or its rules for certificates have changed".to_owned()))
-        }
+        _ => Err(Denied::BadCertificate("the broker's CA or its rules for certificates have changed".to_owned())),
     }
 }
 

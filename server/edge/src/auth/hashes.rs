@@ -52,7 +52,9 @@ pub enum BadHash {
     #[error("the hash is damaged, or belongs to another algorithm")]
     Damaged,
     /// A check would take too long.
-    #[error("the hash is too slow: bcrypt may have cost {MAX_BCRYPT_COST}, and PBKDF2 {MAX_ROUNDS} rounds")]
+    #[error(
+        "the hash is too slow: the maximum is cost {MAX_BCRYPT_COST} for bcrypt, and {MAX_ROUNDS} rounds for PBKDF2"
+    )]
     TooSlow,
 }
 

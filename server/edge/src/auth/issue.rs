@@ -97,7 +97,7 @@ pub enum IssueError {
     #[error("this node cannot decrypt the broker's signing key: try another node")]
     Sealed,
     /// The broker has no authority whose key is in the cluster.
-    #[error("the broker's clients have certificates of another authority: ask that one for certificates")]
+    #[error("the broker's clients have certificates from an external CA: request certificates there")]
     Authority,
     /// A signing request is for one client.
     #[error("a signing request is for one client: name its client ID")]

@@ -124,7 +124,7 @@ pub fn system_authorities() -> Result<(String, Vec<u8>), ClientError> {
     let path = SYSTEM_BUNDLES
         .iter()
         .find(|path| Path::new(path).exists())
-        .ok_or_else(|| refuse("the system's authorities", "this system has none: name a file with --ca".into()))?;
+        .ok_or_else(|| refuse("the system's CAs", "this system has none: name a file with --ca".into()))?;
     let pem = std::fs::read(path).map_err(|error| refuse(path, error.to_string()))?;
     Ok(((*path).to_owned(), pem))
 }

@@ -200,7 +200,7 @@ impl Client {
         };
         tokio::time::timeout(limit, settled)
             .await
-            .unwrap_or(Err(ClientError::Timeout { what: "answer to a ping", after: limit }))
+            .unwrap_or(Err(ClientError::Timeout { what: "response to a ping", after: limit }))
     }
 
     /// Writes everything that is queued.

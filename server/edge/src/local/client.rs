@@ -84,7 +84,7 @@ impl Local {
                 Err(Refused::by_worker(connack.reason, connack.properties.reason_string))
             }
             Ok(Some(Packet::Connack(connack))) => Ok((client, *connack)),
-            _ => Err(Refused::with(ReasonCode::SERVER_UNAVAILABLE, "this node cannot admit clients at the moment")),
+            _ => Err(Refused::with(ReasonCode::SERVER_UNAVAILABLE, "this node cannot accept clients at the moment")),
         }
     }
 }

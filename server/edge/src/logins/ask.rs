@@ -31,7 +31,9 @@ pub async fn ask(
     asked: &LoginRequest<'_>,
     broker: &str,
 ) -> Result<(ServerAnswer, Duration), String> {
-    let LoginFrom::Url(url) = &asked.login.rules.from else { return Err("the broker has no login server".to_owned()) };
+    let LoginFrom::Url(url) = &asked.login.rules.from else {
+        return Err("the broker has no authentication server".to_owned());
+    };
     let mut headers =
         unseal_headers(asked.broker, asked.login.rules.headers.as_ref(), sealer).map_err(|why| why.to_string())?;
     headers.extend(["content-type", "accept"].map(|name| (name.to_owned(), "application/json".to_owned())));
@@ -54,7 +56,7 @@ pub async fn ask(
         200 => read_answer(asked, &answer.body)?,
         204 => read_answer(asked, br#"{"result": "allow"}"#)?,
         401 | 403 => Err(Denied::LoginRefused),
-        status => return Err(format!("the login server answered with status {status}")),
+        status => return Err(format!("the authentication server responded with status {status}")),
     };
     Ok((decided, max_age(&answer)))
 }

@@ -36,7 +36,7 @@ pub async fn fetch_keys(outbound: &Outbound, url: &str) -> Result<Vec<LoginKey>,
     let request = Request { url: url.to_owned(), method, headers, body, timeout: ANSWER, most: MOST, holder: None };
     let answer = outbound.send(request).await.map_err(|error| error.to_string())?;
     if answer.status != 200 {
-        return Err(format!("the server answered with status {}", answer.status));
+        return Err(format!("the server responded with status {}", answer.status));
     }
     let text = std::str::from_utf8(&answer.body).map_err(|_| "the key set is not text".to_owned())?;
     login_keys(text).map_err(|why| format!("the key set cannot be used: {why}"))

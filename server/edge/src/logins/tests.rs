@@ -56,10 +56,10 @@ async fn a_login_server_decides_and_everything_else_is_no_answer() {
     let (allowed, age) = answer_to(status("204 No Content\r\nCache-Control: no-store")).await.unwrap();
     assert!(allowed.is_ok() && age.is_zero());
     for (answer, why) in [
-        (status("500 Oops"), "the login server answered with status 500"),
-        (status("302 Found"), "the login server answered with status 302"),
-        (ok("<html>"), "the answer is not JSON"),
-        (ok("{}"), "the answer's `result` is neither \"allow\" nor \"deny\""),
+        (status("500 Oops"), "the authentication server responded with status 500"),
+        (status("302 Found"), "the authentication server responded with status 302"),
+        (ok("<html>"), "the response is not JSON"),
+        (ok("{}"), "the response's `result` is neither \"allow\" nor \"deny\""),
     ] {
         assert_eq!(answer_to(answer).await, Err(why.to_owned()));
     }
@@ -72,7 +72,7 @@ async fn keys_are_fetched() {
         (ok(&format!(r#"{{"keys": [{key}]}}"#)), Ok(vec!["a".to_owned()])),
         (ok(r#"{"keys": [{"kty": "oct", "k": "c2VjcmV0"}]}"#), Ok(Vec::new())),
         (ok("{}"), Err("the key set cannot be used: it is not a JSON Web Key Set: it has no list `keys`".to_owned())),
-        ("HTTP/1.1 404 No\r\nContent-Length: 0\r\n\r\n".into(), Err("the server answered with status 404".to_owned())),
+        ("HTTP/1.1 404 No\r\nContent-Length: 0\r\n\r\n".into(), Err("the server responded with status 404".to_owned())),
     ] {
         let (at, _, _server) = server(answer).await;
         let keys = fetch_keys(&to_loopback(), &format!("http://{at}/keys")).await;

@@ -48,7 +48,7 @@ pub enum OutboundError {
         error: String,
     },
     /// The server did not answer, or not with HTTP.
-    #[error("{at} did not answer: {error}")]
+    #[error("{at} did not respond: {error}")]
     Failed {
         /// Scheme, host and port.
         at: String,
@@ -56,7 +56,7 @@ pub enum OutboundError {
         error: String,
     },
     /// The answer was not complete in time.
-    #[error("{at} did not answer within {} ms", within.as_millis())]
+    #[error("{at} did not respond within {} ms", within.as_millis())]
     TimedOut {
         /// Scheme, host and port.
         at: String,
@@ -64,7 +64,7 @@ pub enum OutboundError {
         within: Duration,
     },
     /// The answer is larger than the caller accepts.
-    #[error("the answer of {at} has more than {most} bytes")]
+    #[error("the response of {at} has more than {most} bytes")]
     TooLarge {
         /// Scheme, host and port.
         at: String,

@@ -143,16 +143,16 @@ async fn answers_are_bounded_in_size_and_time() {
     let at_most = |most| Request { most, ..get(format!("http://{at}/?secret")) };
     assert_eq!(outbound.send(at_most(11)).await.unwrap().body, "hello world");
     let error = outbound.send(at_most(10)).await.unwrap_err().to_string();
-    assert_eq!(error, format!("the answer of http://{at} has more than 10 bytes"));
+    assert_eq!(error, format!("the response of http://{at} has more than 10 bytes"));
     for (part, timeout) in [("", 20), ("HTTP/1.1 200 OK\r\nContent-Length: 11\r\n\r\nhello", 20)] {
         let (at, _, _server) = server(part).await;
         let timeout = Duration::from_millis(timeout);
         let error = outbound.send(Request { timeout, ..get(format!("http://{at}/?secret")) }).await.unwrap_err();
-        assert_eq!(error.to_string(), format!("http://{at} did not answer within 20 ms"));
+        assert_eq!(error.to_string(), format!("http://{at} did not respond within 20 ms"));
     }
     let (at, _, _server) = server("220 mail.example ESMTP\r\n").await;
     let error = outbound.send(get(format!("http://{at}/?secret"))).await.unwrap_err().to_string();
-    assert!(error.starts_with(&format!("http://{at} did not answer: ")) && !error.contains("secret"), "{error}");
+    assert!(error.starts_with(&format!("http://{at} did not respond: ")) && !error.contains("secret"), "{error}");
 }
 
 /// A server with TLS and HTTP/2 on loopback, and a file with the certificate of its authority.

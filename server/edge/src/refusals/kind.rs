@@ -22,8 +22,8 @@ macro_rules! kinds {
 
 kinds! {
     CONNECTIONS "connections" "Raise the node's setting that the reason names, or spread the clients over more nodes and addresses.";
-    PROXY "proxy" "Compare listeners.proxy and listeners.proxy_from with the settings of the proxy.";
-    TLS "tls" "Check the client's port, host name, clock and trusted authority.";
+    PROXY "proxy" "Compare listeners.proxy and listeners.proxy_from with the configuration of the proxy.";
+    TLS "tls" "Check the client's port, host name, clock and trusted CA.";
     TLS_OUTDATED "tls_outdated" "A node needs TLS 1.2 or 1.3 with ECDHE, and AES-GCM or ChaCha20. For an older client, end TLS at a proxy.";
     WEBSOCKET "websocket" "Use the path /mqtt and the subprotocol mqtt, or a port without WebSocket.";
     TOO_SLOW "too_slow" "Check the client's link, and that it uses the right kind of port.";
@@ -37,7 +37,7 @@ kinds! {
     REVOKED "revoked" "Give the client a new credential, or use `rookery broker unrevoke`. A certificate may be in a list of `rookery broker crl`.";
     CERTIFICATE "certificate" "Check the client's certificate against the broker's --client-ca and --auth-type.";
     CLIENT_ID "client_id" "Use the client ID of the credential, or an empty one. Users and `rookery broker issue --any-client-id` allow any.";
-    LOGIN "login" "Check the login server or the issuer that `rookery broker login` shows.";
+    LOGIN "login" "Check the authentication server or the issuer that `rookery broker login` shows.";
     RIGHTS "rights" "Give the client a valid credential that allows the topic: `rookery broker issue --publish FILTER --subscribe FILTER`. Or see `user update`, and `broker access`, `anonymous` or `certificates`.";
     TOPIC "topic" "Correct the topic, or change the broker's limit with `rookery broker update --set`.";
     TOO_LARGE "too_large" "Send less, or use `rookery broker update --set packet_bytes=BYTES`. The limits for a CONNECT and a will are fixed.";

@@ -123,7 +123,7 @@ impl Newcomer<'_> {
             None if report.failure.is_none() => Ok(Earlier::Nothing),
             None => Err(Refused::with(
                 ReasonCode::SERVER_UNAVAILABLE,
-                "a node that may know the user of this session does not answer",
+                "a node that may know the user of this session does not respond",
             )),
         }
     }

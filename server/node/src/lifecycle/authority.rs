@@ -37,8 +37,7 @@ impl Authority {
     /// # Errors
     /// This node does not know the authority's key. The text is for the log and for the node that asked.
     pub fn ca(&self, state: &State) -> Result<ClusterCa, String> {
-        let cluster =
-            state.cluster().ok_or("this node does not have the key of the cluster's certificate authority yet")?;
+        let cluster = state.cluster().ok_or("this node does not have the key of the cluster's CA yet")?;
         let key = self.sealer.unseal(CA_KEY_PURPOSE, &cluster.sealed_ca_key).map_err(|error| error.to_string())?;
         let key = String::from_utf8(key).map_err(|error| error.to_string())?;
         ClusterCa::from_pem(cluster.id, &cluster.ca_pem, &key).map_err(|error| error.to_string())

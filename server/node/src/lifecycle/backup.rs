@@ -65,7 +65,7 @@ impl Backups {
                 .map_err(|_| "the position `after` is not from an earlier part of a backup")?,
         };
         let state = self.metadata.view();
-        let cluster = state.cluster().ok_or("the cluster is still being founded: try again in a few seconds")?.id;
+        let cluster = state.cluster().ok_or("the cluster is still being initialized: try again in a few seconds")?.id;
         let (items, next) = match stage {
             Stage::Metadata(from) => {
                 let (entries, next) = state.entries(from);
@@ -98,7 +98,7 @@ impl Backups {
 
     async fn shard(&self, state: &State, group: GroupId, from: rookery_shard::Cursor) -> Result<Found, String> {
         let asked = self.consensus.propose(group, Command::Copy { from }.encode()).await;
-        let answer = asked.map_err(|why| format!("session shard {group} does not answer: {why}"))?;
+        let answer = asked.map_err(|why| format!("session shard {group} does not respond: {why}"))?;
         let Part { entries, next } = Part::decode(&answer.outcome).map_err(|why| why.to_string())?;
         let next = match (next, next_shard(state, group)) {
             (Some(from), _) => Stage::Shard(group, from),
@@ -151,9 +151,9 @@ async fn messages(state: &State, feeds: Option<&Feeds>, group: GroupId, from: Me
 /// # Errors
 /// `from` cannot decrypt the key.
 pub(super) fn authority_for(from: &Sealer, to: &Sealer, rng: &dyn Rng, state: &State) -> Result<Item, String> {
-    let cluster = state.cluster().ok_or("the cluster has no certificate authority yet")?;
+    let cluster = state.cluster().ok_or("the cluster has no CA yet")?;
     let key = from.unseal(CA_KEY_PURPOSE, &cluster.sealed_ca_key);
-    let key = key.map_err(|error| format!("cannot decrypt the key of the certificate authority: {error}"))?;
+    let key = key.map_err(|error| format!("cannot decrypt the key of the CA: {error}"))?;
     let sealed_key = to.seal(CA_KEY_PURPOSE, &key, rng).into();
     Ok(Item::Authority { certificate_pem: cluster.ca_pem.clone(), sealed_key })
 }
@@ -172,7 +172,7 @@ pub(super) fn sealed_for(from: &Sealer, to: &Sealer, rng: &dyn Rng, mut entry: E
     {
         let sealed = reseal_client_authority(trust.broker, &authority.sealed_key, from, to, rng);
         authority.sealed_key =
-            sealed.map_err(|error| format!("cannot decrypt the authority of broker {}: {error}", trust.broker))?;
+            sealed.map_err(|error| format!("cannot decrypt the CA of broker {}: {error}", trust.broker))?;
     }
     if let Entry::Ingest(IngestEntry::Record(ingest)) = &mut entry {
         let sealed = reseal_bucket(ingest, from, to, rng);
@@ -183,7 +183,7 @@ pub(super) fn sealed_for(from: &Sealer, to: &Sealer, rng: &dyn Rng, mut entry: E
         &mut entry
     {
         let secrets = LinkSecrets::unseal(*id, &server.secrets, from);
-        let secrets = secrets.map_err(|error| format!("cannot decrypt the secrets of link {name}: {error}"))?;
+        let secrets = secrets.map_err(|error| format!("cannot decrypt the secrets of bridge {name}: {error}"))?;
         server.secrets = secrets.seal(*id, to, rng);
     }
     if let Entry::Hub(hub) = &mut entry {

@@ -50,7 +50,7 @@ fn unusable(data: &Path) -> Option<String> {
     match checked {
         Ok(()) => NodeFiles::load(data).err().map(|error| format!("{}: {error}", data.display())),
         Err((path, error)) if error.kind() == io::ErrorKind::PermissionDenied => Some(format!(
-            "this user may not use {}: run the check as the node's user, and give that user the whole data folder (chown -R)",
+            "this user may not use {}: run the check as the node's user, and give that user the whole data directory (chown -R)",
             path.display()
         )),
         Err((path, error)) => Some(format!("{}: {error}", path.display())),

@@ -23,12 +23,12 @@ pub enum NodeError {
     #[error("{} has no data of a node yet: create a cluster with `rookery cluster init`, or join one with `rookery cluster join`", .0.display())]
     NoMember(PathBuf),
     /// The data folder belongs to a node already.
-    #[error("{} belongs to a node of a cluster already; choose another data folder (node.data_dir)", .0.display())]
+    #[error("{} belongs to a node of a cluster already; choose another data directory (node.data_dir)", .0.display())]
     Member(PathBuf),
     /// A new node needs an empty data folder.
     #[error(
-        "{} is not empty ({name} is there), as if a restore had been interrupted: empty it, or choose another data folder \
-         (node.data_dir)",
+        "{} is not empty ({name} is there), as if a restore had been interrupted: empty it, or choose another data \
+         directory (node.data_dir)",
         data.display()
     )]
     NotEmpty {
@@ -55,7 +55,7 @@ pub enum NodeError {
         error: BackupError,
     },
     /// The node's files cannot be read or written.
-    #[error("cannot use the files in the data folder: {0}")]
+    #[error("cannot use the files in the data directory: {0}")]
     Files(io::Error),
     /// An administrator removed the node.
     #[error(
@@ -144,9 +144,9 @@ fn after_removal(data: &Path, has_frames: bool) -> String {
         return format!("to let this machine in again, empty {} and join anew", data.display());
     }
     format!(
-        "keep {}: it has frames of ingests that may not have been delivered. To deliver them, stop another node, copy these \
-         files into the folder `ingest` of its data folder without replacing any, and start it. Frames in files that end \
-         in .damaged or .kept must be sent again",
+        "keep {}: it has frames of ingests that may not have been delivered. To deliver them, stop another node, copy \
+         these files into the directory `ingest` of its data directory without replacing any, and start it. Frames in \
+         files that end in .damaged or .kept must be sent again",
         data.join("ingest").display()
     )
 }

@@ -47,7 +47,7 @@ impl Founding {
         let founding: Self = serde_json::from_slice(json).map_err(io::Error::other)?;
         if !(FORMAT..=RESTORED).contains(&founding.format) {
             return Err(io::Error::other(format!(
-                "founding.json has format {}, but this program knows only up to {RESTORED}: use the version of Rookery that wrote it",
+                "founding.json has format {}, but this binary knows only up to {RESTORED}: use the version of Rookery that wrote it",
                 founding.format
             )));
         }

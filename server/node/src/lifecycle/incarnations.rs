@@ -38,7 +38,7 @@ impl Incarnations {
                 let incarnations: IncarnationsJson = serde_json::from_slice(&json).map_err(|e| bad(e.to_string()))?;
                 if incarnations.format != FORMAT {
                     return Err(bad(format!(
-                        "the file has format {}, but this program knows only {FORMAT}: use the version of Rookery that wrote it",
+                        "the file has format {}, but this binary knows only {FORMAT}: use the version of Rookery that wrote it",
                         incarnations.format
                     )));
                 }

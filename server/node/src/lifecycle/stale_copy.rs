@@ -89,9 +89,10 @@ impl Folder {
     pub fn advice(&self) -> Option<&'static str> {
         let older = self.older.load(Ordering::Acquire);
         older.then_some(
-            "this node's data folder is an older copy: it serves once a majority of nodes that are up to date runs and has brought it \
-             what it lacks. If too few of those are left, stop one of the nodes that say this, remove lives.json from its data \
-             folder and start it again, then the next one, until they serve: the cluster goes on with the newest data that is left",
+            "this node's data directory is an older copy: it serves once a majority of nodes that are up to date runs \
+             and has brought it what it lacks. If too few of those are left, stop one of the nodes that say this, \
+             remove lives.json from its data directory and start it again, then the next one, until they serve: the \
+             cluster continues with the newest data that is left",
         )
     }
 

@@ -122,7 +122,7 @@ impl ClusterView for Admin {
         {
             let seconds = waited.as_secs();
             return Err(format!(
-                "a write to this node's disk has not finished for {seconds} s; the other nodes go on without this node until it does"
+                "a write to this node's disk has not finished for {seconds} s; the other nodes continue without this node until it does"
             ));
         }
         if self.lease.status().borrow().is_quarantined {

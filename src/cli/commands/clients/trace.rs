@@ -36,7 +36,7 @@ pub struct TraceCommand {
     /// Show who would get a message with this topic now. Nothing is published.
     #[arg(long, value_name = "TOPIC", conflicts_with_all = ["client", "topic", "seconds"])]
     publish: Option<String>,
-    /// End after this time, such as 30s. Without it, the trace ends with Ctrl-C.
+    /// Stop after this time, such as 30s. Default: run until Ctrl-C.
     #[arg(long = "for", value_name = "DURATION", value_parser = rookery_base::units::whole_seconds::<u64>)]
     seconds: Option<u64>,
 }
@@ -65,7 +65,7 @@ pub fn run(command: TraceCommand) -> Result<(), Failure> {
             return Ok(());
         }
         if request.trace == 0 {
-            tell("tracing; Ctrl-C ends it");
+            tell("tracing; Ctrl-C stops it");
         }
         request.trace = reply.trace;
         std::thread::sleep(EVERY);
@@ -80,8 +80,10 @@ fn show(output: Output, reply: &TraceReply, absent: &mut Vec<String>) {
     if reply.absent != *absent {
         absent.clone_from(&reply.absent);
         match &absent[..] {
-            [] => tell("all nodes answer again"),
-            absent => tell(&format!("warning: no answer from {}; their steps are missing", plain(&absent.join(", ")))),
+            [] => tell("all nodes respond again"),
+            absent => {
+                tell(&format!("warning: no response from {}; their steps are missing", plain(&absent.join(", "))))
+            }
         }
     }
 }

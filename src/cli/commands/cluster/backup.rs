@@ -43,13 +43,13 @@ pub struct BackupOptions {
     /// The file to write. It must not exist yet.
     #[arg(value_name = "FILE", required_unless_present = "to", conflicts_with = "to")]
     file: Option<PathBuf>,
-    /// Instead of FILE: a folder for the backup, which gets a name with the time.
+    /// Instead of FILE: a directory for the backup, which gets a name with the time.
     #[arg(long, value_name = "FOLDER")]
     to: Option<PathBuf>,
     /// Keep running, and make a backup this often, such as 6h or 1d.
     #[arg(long, value_name = "DURATION", requires = "to")]
     every: Option<Lifetime>,
-    /// Keep the newest N backups of this cluster in the folder, and delete older ones.
+    /// Keep the newest N backups of this cluster in the directory, and delete older ones.
     #[arg(long, value_name = "N", requires = "to", value_parser = clap::value_parser!(u32).range(1..))]
     keep: Option<u32>,
 }

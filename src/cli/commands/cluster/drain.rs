@@ -20,7 +20,7 @@ pub(super) const TELL_EVERY: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Args)]
 pub struct NodeChoice {
-    /// The node's name or number. With --data-dir, the default is that folder's node.
+    /// The node's name or number. With --data-dir, the default is that directory's node.
     node: Option<String>,
 }
 
@@ -34,7 +34,7 @@ pub struct DrainOptions {
     /// End the drain when the node restarts. Otherwise it lasts until `rookery cluster undrain`.
     #[arg(long)]
     until_restart: bool,
-    /// Wait no longer than this, and then end with exit code 4. The drain goes on.
+    /// Maximum time to wait, after which the command exits with code 4. The drain continues.
     #[arg(long, value_name = "DURATION", value_parser = units::duration)]
     timeout: Option<Duration>,
 }
@@ -116,7 +116,7 @@ pub(super) fn drain_in(status: StatusReply, node: &str) -> Option<Drain> {
 }
 
 fn goes_on(what: impl std::fmt::Display) -> Failure {
-    Failure::unknown(what).hint("the drain goes on; run the command again to wait for it")
+    Failure::unknown(what).hint("the drain continues; run the command again to wait for it")
 }
 
 pub fn undrain(options: &ApiOptions, node: NodeChoice) -> Result<(), Failure> {

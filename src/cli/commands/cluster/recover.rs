@@ -17,7 +17,7 @@ pub fn shards(options: &ApiOptions, lost: Vec<String>, force: bool) -> Result<()
         Output::Json => output::json(&reply),
         Output::Table => {
             output::list(Output::Table, &["group", "home", "source"], &reply.shards);
-            let go_on = if reply.done { "now go on" } else { "would go on" };
+            let go_on = if reply.done { "now continue" } else { "would continue" };
             output::print(&format!("These groups {go_on} from the replica on their source node."));
             output::print(&format!("May be missing: {}.", plain(&reply.may_be_missing)));
         }
@@ -32,7 +32,7 @@ pub fn check_force(force: bool) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::usage("this gives up the old cluster, and all data that is not on this node is lost").hint(
-        "if a majority of its nodes can still be started, start them instead; if they are lost for good, add --force",
+        "if a majority of its nodes can still be started, start them instead; if they are permanently lost, add --force",
     ))
 }
 
@@ -63,7 +63,7 @@ fn warning(survey: &Survey) -> String {
         format!("- {sessions}"),
         "- from a data directory of 0.1.0: only the messages queued on this node, and only if it was stopped properly"
             .to_owned(),
-        "The other nodes cannot be used as they are: empty their data folders, then let them join the new cluster."
+        "The other nodes cannot be used as they are: empty their data directories, then let them join the new cluster."
             .to_owned(),
         "Type yes to continue:".to_owned(),
     ])

@@ -13,7 +13,8 @@ use crate::cli::terminal::{Confirmation, progress};
 use crate::cli::{Failure, output};
 
 pub fn run(options: &ApiOptions, node: &str, confirmation: Confirmation) -> Result<(), Failure> {
-    confirmation.ask(options.output, &format!("Remove node {node}? It can only return with an empty data folder."))?;
+    confirmation
+        .ask(options.output, &format!("Remove node {node}? It can only return with an empty data directory."))?;
     let (api, message) = (Api::find(options)?, &RemoveNodeRequest { node: node.to_owned(), request_id: request_id() });
     let reply = block_on(async {
         let shown = progress(&format!("removing node {node}"), None);

@@ -151,7 +151,7 @@ fn save(api: &Api, request: &IssueRequest, calls: &[Clients], file: &Path) -> Re
         let again = |failure: Failure| {
             let written = ledger.written();
             let hint = format!(
-                "{} has {written} of {total} credentials. Run the same command again: it goes on there, and issues none twice",
+                "{} has {written} of {total} credentials. Run the same command again: it continues there, and issues none twice",
                 file.display()
             );
             failure.hint(hint)

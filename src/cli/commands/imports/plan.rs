@@ -30,8 +30,8 @@ const KNOWN: &str = "password_file acl_file allow_anonymous per_listener_setting
     use_identity_as_username retain_available pid_file user persistence persistence_file persistence_location \
     autosave_interval autosave_on_changes connection_messages";
 
-const GUARDED: &str = "anonymous clients, because mosquitto admitted them only from its machine, with a pre-shared key or \
-    with certain client IDs; --anonymous admits everybody who reaches a node";
+const GUARDED: &str = "anonymous clients, because mosquitto accepted them only from its machine, with a pre-shared key \
+    or with certain client IDs; --anonymous accepts everybody who reaches a node";
 
 /// The requests lack their broker.
 #[derive(Debug, Default)]
@@ -247,7 +247,7 @@ fn why_left_out(key: &str) -> Option<String> {
         }
         "listener" | "port" | "bind_address" | "protocol" => "the broker is served on all listeners of the nodes",
         "certfile" | "keyfile" => "set listeners.tls_cert and listeners.tls_key on the nodes",
-        "plugin" | "auth_plugin" | "global_plugin" => "its users and rights are missing; see `rookery broker login`",
+        "plugin" | "auth_plugin" | "global_plugin" => "its users and ACLs are missing; see `rookery broker login`",
         "persistent_client_expiration" => "see the broker's limit session_expiry_max_s",
         "message_size_limit" => "see the broker's limit packet_bytes",
         "mount_point" => "topics stay as clients send them; a broker of its own keeps them apart",

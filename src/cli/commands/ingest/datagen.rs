@@ -65,7 +65,7 @@ pub struct DatagenCommand {
     /// Fill each record up to this size with random digits.
     #[arg(long, value_name = "BYTES", default_value_t = 0, value_parser = rookery_base::units::small_size::<u16>)]
     record_bytes: u16,
-    /// PEM file of the certificate authority to trust, instead of the system's.
+    /// PEM file of the CA to trust, instead of the system's.
     #[arg(long, value_name = "FILE")]
     ca: Option<PathBuf>,
     /// The format of the summary.

@@ -18,21 +18,21 @@ pub enum KeyCommand {
         #[arg(long, visible_alias = "scopes", value_delimiter = ',', default_value = "ingest", ignore_case = true,
               value_parser = ["ingest", "admin", "metrics"])]
         scope: Vec<String>,
-        /// A name for people.
+        /// A display name.
         #[arg(long)]
         label: Option<String>,
         /// A filter of the topics that it may publish to; may be repeated, and may have ${clientid}. Default: all.
         #[arg(long, value_name = "FILTER")]
         topic: Vec<String>,
     },
-    /// List the keys, without their texts.
+    /// List the keys, without their secrets.
     List {
         #[command(flatten)]
         which: Which,
         #[command(flatten)]
         paging: Paging,
     },
-    /// Delete a key. Its connections and access tokens end at once.
+    /// Delete a key. This closes its connections and revokes its access tokens at once.
     Delete {
         #[command(flatten)]
         which: Which,

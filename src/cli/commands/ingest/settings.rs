@@ -13,10 +13,10 @@ use crate::cli::connect::{read_file, variable};
 
 #[derive(Debug, Args)]
 pub struct Settings {
-    /// s3://BUCKET/PREFIX, or a folder on the nodes. Default: a folder below the node's setting ingest.folder.
+    /// s3://BUCKET/PREFIX, or a directory on the nodes. Default: a directory below the node's setting ingest.folder.
     #[arg(long, value_name = "URL|FOLDER")]
     destination: Option<String>,
-    /// Fail and change nothing if the destination does not work. Without it, that is a warning.
+    /// Fail and change nothing if the destination's connection test fails. Default: only warn.
     #[arg(long)]
     check: bool,
     /// Seal a segment this long after its first frame, from 100ms to 1h. A new ingest has 60s.

@@ -42,7 +42,7 @@ pub enum ViewCommand {
     },
     /// Make the files of a view for segments that were delivered without its current version.
     ///
-    /// The nodes go on if this command is interrupted. Run it again to watch them, or to finish after a failure.
+    /// The nodes continue if this command is interrupted. Run it again to watch them, or to finish after a failure.
     Rebuild(rebuild::RebuildCommand),
     /// Check a definition, and show the rows that it makes of a sample. Needs no cluster.
     Test {

@@ -43,10 +43,10 @@ struct MqttFlags {
     /// The number of a node of `rookery dev`, if --url is not given.
     #[arg(long, value_name = "NUMBER")]
     node: Option<u64>,
-    /// Connect to this address instead. The URL then only gives the server's name.
+    /// Connect to this address instead. The URL then only gives the server name (SNI).
     #[arg(long, value_name = "HOST:PORT")]
     connect_to: Option<String>,
-    /// PEM file of the certificate authority to trust, instead of the system's.
+    /// PEM file of the CA to trust, instead of the system's.
     #[arg(long, value_name = "FILE")]
     ca: Option<PathBuf>,
     /// Protocol version. [default: 5]
@@ -97,12 +97,12 @@ impl Connection {
             return Ok(Way::Api(api, of));
         }
         let dev = dev.as_ref().ok_or_else(|| {
-            Failure::usage("no broker is given, and `rookery dev` was not started in this folder")
+            Failure::usage("no broker is given, and `rookery dev` was not started in this directory")
                 .hint("set --url mqtts://HOST:PORT; to use a context, unset ROOKERY_TOKEN and leave out the MQTT flags")
         })?;
         if is_elsewhere() != Ok(false) {
             tell(
-                "warning: without --url, an MQTT client connects to the `rookery dev` of this folder, not to the cluster in use",
+                "warning: without --url, an MQTT client connects to the `rookery dev` of this directory, not to the cluster in use",
             );
         }
         Ok(Way::Mqtt(self.options(&self.dev_url(dev)?, Some(dev), role)?.into()))

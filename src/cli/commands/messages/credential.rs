@@ -24,7 +24,7 @@ pub(super) struct Credential {
     /// User name.
     #[arg(long)]
     user: Option<String>,
-    /// The user's password. Better use a file: other users may see a process's arguments.
+    /// The user's password. Prefer a file: other users can see a process's arguments.
     #[arg(long)]
     password: Option<String>,
     /// PEM file with the client's certificate.

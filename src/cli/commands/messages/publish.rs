@@ -36,13 +36,13 @@ struct Outgoing {
     /// A user property; may be repeated.
     #[arg(long, value_name = "NAME=VALUE", value_parser = pair)]
     property: Vec<(String, String)>,
-    /// How long the message is kept for subscribers, such as 10m.
+    /// The message expiry interval, such as 10m.
     #[arg(long, value_name = "DURATION", value_parser = whole_seconds::<u32>)]
     expiry: Option<u32>,
-    /// The topic for the answer. By default, a request gets a new one below its own topic.
+    /// The response topic. By default, a request gets a new one below its own topic.
     #[arg(long, value_name = "TOPIC")]
     response_topic: Option<String>,
-    /// What an answer repeats from its request.
+    /// The correlation data, which a response repeats from its request.
     #[arg(long, value_name = "TEXT")]
     correlation_data: Option<String>,
 }
@@ -65,7 +65,7 @@ pub(crate) struct PubCommand {
 pub(crate) struct RequestCommand {
     #[command(flatten)]
     outgoing: Outgoing,
-    /// How long to wait for the answer.
+    /// How long to wait for the response.
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration)]
     timeout: Duration,
     #[command(flatten)]
@@ -197,7 +197,7 @@ pub(crate) fn request(command: &RequestCommand) -> Result<(), Failure> {
     match reply.answer {
         Some(answer) => printing.print(connection.api.output, &answer, false).map_err(Failure::refused),
         None if reply.no_subscribers => Err(Failure::refused(format!("nobody subscribes to {}", outgoing.topic))),
-        None => Err(Failure::unknown(format!("the request was sent, but no answer came within {timeout:?}"))),
+        None => Err(Failure::unknown(format!("the request was sent, but no response came within {timeout:?}"))),
     }
 }
 

@@ -89,7 +89,7 @@ impl Top {
         let (nodes, mut brokers) = growth(&std::mem::replace(&mut self.counters, counters), &self.counters);
         brokers.truncate(command.limit);
         let mut warnings =
-            Vec::from_iter(self.counters.absent.iter().map(|node| format!("no answer from node {node}")));
+            Vec::from_iter(self.counters.absent.iter().map(|node| format!("no response from node {node}")));
         let (mut clients, mut running) = (Vec::new(), std::mem::take(&mut self.samplers));
         for (key, _) in brokers.iter().take(SAMPLED_BROKERS) {
             let ((namespace, broker), sampler) = (key.clone(), running.remove(key).unwrap_or_default());

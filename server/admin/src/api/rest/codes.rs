@@ -27,7 +27,7 @@ const EXISTS: Code = code(1011, 400, "the name is taken");
 const PRECONDITION: Code =
     code(1012, 409, "the present state does not allow it: a namespace still has brokers, for example");
 const LIMIT: Code = code(1013, 409, "a limit is reached");
-pub const CHANGED: Code = code(1014, 412, "it was changed since the answer whose `etag` is in `if-match`");
+pub const CHANGED: Code = code(1014, 412, "it was changed since the response whose `etag` is in `if-match`");
 pub const UNAVAILABLE: Code = code(2000, 503, "nothing was changed; try again");
 const NO_MAJORITY: Code =
     code(2001, 503, "nothing was changed; trying again does not help until the nodes that the message names run");
@@ -41,8 +41,8 @@ pub const TOPIC: Code =
     code(3001, 403, "the credential does not allow the topic, or the broker's hook dropped the message");
 pub const TOO_FAST: Code = code(3002, 429, "more than the broker allows now: go slower");
 pub const MAYBE_PUBLISHED: Code = code(3003, 504, "the message may have been published, or not");
-pub const NOBODY: Code = code(3004, 404, "nobody subscribes to the topic, so no client can answer");
-pub const NO_ANSWER: Code = code(3005, 504, "the message was published, and no client answered in time");
+pub const NOBODY: Code = code(3004, 404, "nobody subscribes to the topic, so no client can respond");
+pub const NO_ANSWER: Code = code(3005, 504, "the message was published, and no client responded in time");
 pub const NO_PATH: Code = code(7000, 404, "there is no such path");
 pub const NO_METHOD: Code = code(7001, 405, "the path has other methods, which the header `allow` lists");
 const UNAUTHENTICATED: Code = code(10_000, 403, "the API token is not valid");

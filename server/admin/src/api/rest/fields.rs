@@ -63,7 +63,7 @@ pub const BROKER: Field = path("broker", NAME_OR_ID, "A name or an ID.");
 pub const FORMER_NAME: Field = path("name", NAME_OR_ID, "A name or an ID.");
 pub const DESCRIPTION: Field = body("description", Kind::Text, "A note on its purpose.");
 pub const NEW_NAME: Field =
-    body("name", Kind::Name, "A new name. Host names with the old one go on working until that is given up.");
+    body("name", Kind::Name, "A new name. Host names with the old one keep working until it is released.");
 
 /// The values that a field can have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -166,8 +166,8 @@ impl Kind {
 
     fn expected(self) -> String {
         match self {
-            Self::Text | Self::Name | Self::Filter | Self::Pattern(_) | Self::Any => "a text".to_owned(),
-            Self::Texts | Self::Filters => "a list of texts".to_owned(),
+            Self::Text | Self::Name | Self::Filter | Self::Pattern(_) | Self::Any => "a string".to_owned(),
+            Self::Texts | Self::Filters => "a list of strings".to_owned(),
             Self::Number { min, max } => format!("a whole number from {min} to {max}"),
             Self::Seconds => {
                 format!("a number of seconds, above 0 and at most {MAX_SECONDS}, or -1 for no limit")
@@ -175,7 +175,7 @@ impl Kind {
             Self::Word([others @ .., last]) if !others.is_empty() => format!("{} or {last}", others.join(", ")),
             Self::Word(words) => words.join(""),
             Self::Hook => "an object such as {\"url\": \"https://example.com\"}, or null".to_owned(),
-            Self::Limits => "an object with a text, a number or a boolean for each limit".to_owned(),
+            Self::Limits => "an object with a string, a number or a boolean for each limit".to_owned(),
             Self::Flag => "true or false".to_owned(),
             Self::Object(members) => {
                 let members = members.iter().map(|it| format!("{} ({})", it.name, it.kind.expected()));

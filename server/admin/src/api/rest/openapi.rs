@@ -42,7 +42,7 @@ fn operation(route: &Route, result: Value) -> Value {
         parameters.push(json!({
             "name": "Idempotency-Key",
             "in": "header",
-            "description": "Any text that you choose for this request. If its answer was lost, send the same request with the same key again: it is not carried out twice.",
+            "description": "Any string that you choose for this request. If its response was lost, send the same request with the same key again: it is not carried out twice.",
             "schema": {"type": "string", "maxLength": 255, "pattern": "^[\\t -~]*[!-~][\\t -~]*$"},
         }));
     }
@@ -50,7 +50,7 @@ fn operation(route: &Route, result: Value) -> Value {
         parameters.push(json!({
             "name": "If-Match",
             "in": "header",
-            "description": "The `etag` of an earlier answer. If it was changed since, nothing is done.",
+            "description": "The `etag` of an earlier response. If it was changed since, nothing is done.",
             "schema": {"type": "string", "pattern": "^(\"[^\"]*\"|\\*)$"},
         }));
     }

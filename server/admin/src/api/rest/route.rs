@@ -194,8 +194,8 @@ fn if_match(route: &Route, request: &Routed) -> Result<Option<UnixMillis>, Failu
     match tag.and_then(from_rfc3339) {
         Some(modified_on) => Ok(Some(modified_on)),
         None if text == "*" => Ok(None),
-        None if tag.is_some() => Err(Failure::new(CHANGED, "if-match is not the `etag` of an answer of this API")),
-        None => Err(Failure::new(INVALID, "if-match must be one `etag` of an earlier answer, with its quotes")),
+        None if tag.is_some() => Err(Failure::new(CHANGED, "if-match is not the `etag` of a response of this API")),
+        None => Err(Failure::new(INVALID, "if-match must be one `etag` of an earlier response, with its quotes")),
     }
 }
 

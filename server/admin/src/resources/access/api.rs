@@ -91,7 +91,7 @@ pub fn register(catalog: &mut Catalog) {
             certificates_as_users: body("certificates_as_users", Kind::Flag,
                 "The name in a certificate is a user name, and the client chooses its ID."),
             certificates_version_1: body("certificates_version_1", Kind::Flag,
-                "Certificates of X.509 version 1 are admitted."),
+                "Certificates of X.509 version 1 are accepted."),
             certificates_from_proxy: body("certificates_from_proxy", Kind::Flag,
                 "A certificate counts if a PROXY header says that the proxy has verified it."),
             share_sessions: body("share_sessions", Kind::Flag,

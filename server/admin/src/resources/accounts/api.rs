@@ -50,7 +50,7 @@ pub fn register(catalog: &mut Catalog) {
         /// Creates an account without namespaces and API tokens.
         POST ROOT "/accounts", createAccount: create(CreateAccountRequest {
             name: required(body("name", Kind::Text, "A name for people, 1 to 128 bytes.")),
-            preset: body("preset", PRESETS, "How many namespaces it may have: `standard` (the default) is 100, `beta` is 3."),
+            preset: body("preset", PRESETS, "Maximum number of namespaces: `standard` (the default) is 100, `beta` is 3."),
             max_namespaces: MAX_NAMESPACES,
         });
         /// Deletes an account that has no namespaces, and its API tokens.
@@ -59,7 +59,7 @@ pub fn register(catalog: &mut Catalog) {
         PATCH ROOT "/accounts/{account_id}", updateAccount: update(UpdateAccountRequest {
             // For the action, no ID means the first account.
             account: ACCOUNT_ID => |id: String| if id.is_empty() { Err(ApiError::invalid("account is missing")) } else { Ok(id) },
-            preset: body("preset", PRESETS, "How many namespaces it may have: `standard` is 100, `beta` is 3."),
+            preset: body("preset", PRESETS, "Maximum number of namespaces: `standard` is 100, `beta` is 3."),
             max_namespaces: MAX_NAMESPACES,
         });
     }

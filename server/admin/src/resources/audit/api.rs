@@ -49,7 +49,7 @@ pub fn register(catalog: &mut Catalog) {
             before: query("before", Kind::Number { min: 0, max: 1 << 53 },
                 "Read backwards from this record, or with 0 from the end. Then `next` is the next `before`, or 0 at the last part."),
             after: query("after", Kind::Number { min: 0, max: MAX_NUMBER },
-                "Begin after the record with this number: `next` of the last answer."),
+                "Begin after the record with this number: `next` of the last response."),
             limit: query("limit", Kind::Number { min: 1, max: MAX_AUDIT_PART as u64 }, "Most records to return."),
         });
     }

@@ -99,7 +99,7 @@ const CLIENT_ID_FROM: Field = body(
 const CLIENT_CA: Field = body(
     "client_ca",
     Kind::Text,
-    "The authority of clients' certificates: `own` for a new one of the broker, or the certificates of another one, PEM. Certificates of the earlier one are no longer valid.",
+    "The CA of clients' certificates: `own` for a new one of the broker, or the certificates of another one, PEM. Certificates of the earlier one are no longer valid.",
 );
 
 const HOME: Field =
@@ -107,7 +107,7 @@ const HOME: Field =
 const SURVIVE: Field =
     body("survive", Kind::Word(&["zone", "region"]), "With a home, the loss that it outlives. It cannot be changed.");
 const CUT_OFF: Field =
-    body("cut_off", Kind::Word(&["stop", "serve"]), "What its home does while it is cut off from the cluster.");
+    body("cut_off", Kind::Word(&["stop", "serve"]), "What its home region does during a network partition.");
 const CUT_OFF_LIMIT: Field =
     body("cut_off_limit", Kind::Seconds, "With `serve`: for how many seconds, from 10 to 30 days; default: one day.");
 

@@ -37,7 +37,7 @@ pub fn register(catalog: &mut Catalog) {
         /// Returns up to 1,000 changes of the metadata and the membership, oldest first.
         GET ROOT "/changes", listChanges: list(ChangesRequest {
             after: query("after", Kind::Number { min: 0, max: MAX_NUMBER },
-                "`revision` of the last answer. Without it, the answer has only the current revision."),
+                "`revision` of the last response. Without it, the response has only the current revision."),
         });
     }
 }

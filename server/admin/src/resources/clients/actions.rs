@@ -142,7 +142,7 @@ pub async fn kick(call: Call, r: admin::KickClientRequest) -> ApiResult<admin::K
     match (found.kicked.disconnected, found.kicked.session) {
         (false, KickedSession::None) => Err(unknown(&client, &target, &absent)),
         (false, KickedSession::Kept) => Err(ApiError::precondition(format!(
-            "client {client:?} is not connected. Its session waits for it; with `session` (--session) that ends"
+            "client {client:?} is not connected. To delete its persistent session, add --session (in the API: `session`)"
         ))),
         (false, KickedSession::Refused) => Err(ApiError::new(
             ApiErrorKind::Unavailable,
@@ -195,7 +195,7 @@ fn part(after: &str, limit: u32) -> ApiResult<(Option<ClientKey>, usize)> {
         return Err(ApiError::invalid(format!("limit must be at most {CLIENTS_PER_PAGE}")));
     }
     match position(after) {
-        None if !after.is_empty() => Err(ApiError::invalid("after must be the `next` of an answer")),
+        None if !after.is_empty() => Err(ApiError::invalid("after must be the `next` of a response")),
         after => Ok((after, most)),
     }
 }
@@ -219,7 +219,7 @@ fn unknown(client: &str, broker: &BrokerRef, absent: &[String]) -> ApiError {
     ApiError::not_found(match absent {
         [] => format!("broker {broker:?} has no client {client:?}"),
         absent => format!(
-            "the nodes that answered know no client {client:?} of broker {broker:?}. It may be at {}, which did not answer",
+            "the nodes that responded know no client {client:?} of broker {broker:?}. It may be at {}, which did not respond",
             absent.join(" or ")
         ),
     })

@@ -132,7 +132,11 @@ const REFUSED: Field = query("client_id", Kind::Text, "Only the refusals of this
 const AFTER: Field = query("after", Kind::Text, "`next` of the previous part.");
 
 fn trace_number(text: String) -> ApiResult<u64> {
-    if text.is_empty() { Ok(0) } else { text.parse().map_err(|_| ApiError::invalid("trace must be that of an answer")) }
+    if text.is_empty() {
+        Ok(0)
+    } else {
+        text.parse().map_err(|_| ApiError::invalid("trace must be that of a response"))
+    }
 }
 
 pub fn register(catalog: &mut Catalog) {
@@ -174,7 +178,7 @@ pub fn register(catalog: &mut Catalog) {
             topic: query("topic", Kind::Text, "Only messages whose topics match this filter."),
             publish: query("publish", Kind::Text,
                 "Instead of a trace: who would get a message with this topic. Nothing is published."),
-            trace: query("trace", Kind::Text, "`trace` of the previous answer. Without it, a trace begins.") => trace_number,
+            trace: query("trace", Kind::Text, "`trace` of the previous response. Without it, a trace begins.") => trace_number,
         });
     }
 }

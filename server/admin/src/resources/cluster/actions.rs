@@ -103,7 +103,7 @@ pub async fn create_join_token(call: Call, r: admin::CreateJoinTokenRequest) -> 
     let seconds = seconds.filter(|s| (1..=MAX_JOIN_TOKEN_S).contains(s));
     let seconds = seconds.ok_or_else(|| ApiError::invalid("a join token can be valid for 1 second to 7 days"))?;
     if r.uses > MAX_JOIN_USES {
-        return Err(ApiError::invalid(format!("a join token admits at most {MAX_JOIN_USES} nodes")));
+        return Err(ApiError::invalid(format!("a join token is valid for at most {MAX_JOIN_USES} nodes")));
     }
     let uses = r.uses.max(1);
     let about = |it: &Caller| it.about().with(format!("uses={uses}, expiration={seconds}s"));
@@ -151,7 +151,7 @@ fn node_is_named(node: &str) -> ApiResult<()> {
 }
 
 fn ca_hash(state: &State) -> ApiResult<CaHash> {
-    let broken = |why: &str| ApiError::internal(format!("cannot use the cluster's certificate authority: {why}"));
+    let broken = |why: &str| ApiError::internal(format!("cannot use the cluster's CA: {why}"));
     let cluster = state.cluster().ok_or_else(|| broken("the cluster is not initialized"))?;
     let certificate = CertificateDer::from_pem_slice(cluster.ca_pem.as_bytes()).map_err(|e| broken(&e.to_string()))?;
     Ok(CaHash::of(&certificate))

@@ -187,7 +187,7 @@ pub fn register(catalog: &mut Catalog) {
         /// Removes nodes that are lost for good, and recovers each shard that has no majority without them.
         POST ROOT "/cluster/recover_shards", recoverShards: recover_shards(RecoverShardsRequest {
             lost: required(body("lost", Kind::Texts, "The names or numbers of the nodes.")),
-            force: body("force", Kind::Flag, "Without it, the answer only says what would be done."),
+            force: body("force", Kind::Flag, "Without it, the response only says what would be done."),
         });
         /// Changes the cluster's settings. Replicas move afterwards.
         PATCH ROOT "/cluster/settings", updateCluster: update(UpdateClusterRequest {
@@ -199,7 +199,7 @@ pub fn register(catalog: &mut Catalog) {
         POST ROOT "/cluster/join_tokens", createJoinToken: create_join_token(CreateJoinTokenRequest {
             expiration: body("expiration", Kind::Number { min: 1, max: 604_800 },
                 "How long it is valid, seconds; 3600 if it is not given."),
-            uses: body("uses", Kind::Number { min: 1, max: 1000 }, "How many nodes it admits; 1 if it is not given."),
+            uses: body("uses", Kind::Number { min: 1, max: 1000 }, "How many nodes can join with it; 1 if it is not given."),
         });
     }
 }

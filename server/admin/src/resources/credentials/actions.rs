@@ -164,7 +164,7 @@ async fn certificates(
 ) -> ApiResult<Vec<Credential>> {
     if order.client_prefix.is_some() {
         return Err(ApiError::invalid(
-            "certificates admit other client IDs after `rookery broker certificates --as-users`",
+            "certificates are valid for other client IDs after `rookery broker certificates --as-users`",
         ));
     }
     let (now, asked) = (caller.clock.wall(), (order, csr));

@@ -98,7 +98,7 @@ pub fn register(catalog: &mut Catalog) {
                  certificate. If it is not given: a token, unless the broker wants none."),
             csr: query("csr", Kind::Text, "For a certificate: a signing request, PEM, whose key it is for. Without it, a key is made."),
             client_ids: query("clientid", Kind::Texts, "A client ID to issue a credential for; may be repeated."),
-            any_client_id: query("any_client_id", Kind::Flag, "Each admits every client ID. `clientid` is then only its name."),
+            any_client_id: query("any_client_id", Kind::Flag, "Each is valid for every client ID. `clientid` is then only its name."),
             client_id_prefix: query("client_id_prefix", Kind::Text, "The same for the client IDs that begin with this."),
             expiration: query("expiration", Kind::Seconds,
                 "Lifetime in seconds. A shorter limit of the broker wins. -1: no limit, whatever the broker's is."),
@@ -121,7 +121,7 @@ pub fn register(catalog: &mut Catalog) {
         GET BROKER_PATH "/credentials/stored", listCredentials: list_credentials(ListCredentialsRequest {
             namespace: NAMESPACE, broker: BROKER,
             client_id: query("clientid", Kind::Text, "Only the credentials of this client."),
-            after: query("after", Kind::Text, "The `next` of the previous answer, for the following part of the list."),
+            after: query("after", Kind::Text, "The `next` of the previous response, for the following part of the list."),
             most: query("per_page", Kind::Number { min: 1, max: MAX_STORED_PER_PAGE as u64 }, "How long a part is."),
         });
         /// Deletes stored credentials for good. After the answer, no node admits them, and connections that use them are

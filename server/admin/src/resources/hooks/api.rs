@@ -26,7 +26,7 @@ pub const TOPICS: Field = body(
 pub const FAILURE: Field = body(
     "on_publish_failure",
     Kind::Word(&["drop", "deliver"]),
-    "What happens to messages when the hook gives no valid answer: `drop`, or `deliver` as they are.",
+    "What happens to messages when the hook gives no valid response: `drop`, or `deliver` as they are.",
 );
 pub const HEADERS: Field = body("on_publish_headers", Kind::Texts, HEADERS_DOC);
 

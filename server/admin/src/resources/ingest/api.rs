@@ -130,8 +130,8 @@ const NAME: Field = path("ingest", Kind::Name, "The name of an ingest.");
 const DESTINATION: Field = body(
     "destination",
     Kind::Text,
-    "`s3://BUCKET/PREFIX`, or the absolute path of a folder on the nodes. Default: a folder \
-     below the node's setting `ingest.folder`.",
+    "`s3://BUCKET/PREFIX`, or the absolute path of a directory on the nodes. Default: a directory below the node's \
+     setting `ingest.folder`.",
 );
 const ENDPOINT: Field = body(
     "s3_endpoint",
@@ -140,7 +140,7 @@ const ENDPOINT: Field = body(
 );
 const REGION: Field = body("s3_region", Kind::Text, "The region of the bucket.");
 const KEY_ID: Field = body("s3_access_key_id", Kind::Text, "Without it, each node uses its own credentials.");
-const SECRET: Field = body("s3_secret_access_key", Kind::Text, "The secret of that access key. No answer has it.");
+const SECRET: Field = body("s3_secret_access_key", Kind::Text, "The secret of that access key. No response has it.");
 const PROFILE: Field = body("s3_profile", Kind::Text, "The profile with each node's own credentials.");
 const CHECK: Field = body(
     "check",

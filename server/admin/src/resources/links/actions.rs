@@ -103,7 +103,7 @@ async fn set_paused(call: Call, r: LinkRequest, paused: bool) -> ApiResult<admin
     let caller = call.change(Access::USER, action, &r.request_id, about).await?;
     let link = caller.state.find_link(caller.broker(&of)?.id, &name)?;
     if !paused && matches!(link.remote, Remote::Broker(other) if name_of_broker(&caller, other).is_none()) {
-        return Err(ApiError::precondition("the link's other broker was deleted, or the token does not cover it"));
+        return Err(ApiError::precondition("the bridge's other broker was deleted, or the token does not cover it"));
     }
     let (index, _) =
         caller.write(|| command(LinkChange::SetPaused { broker: link.broker, name: name.clone(), paused })).await?;
@@ -121,7 +121,7 @@ pub async fn delete(call: Call, r: LinkRequest) -> ApiResult<()> {
 /// Waits until a node has connected or paused the link, as the caller's state has it.
 async fn settled(caller: &Caller, broker: BrokerId, name: &Name, done: &str) -> ApiResult<admin::Link> {
     let (link, mut why) =
-        (caller.state.find_link(broker, name)?, "its node or the other broker has not answered yet".to_owned());
+        (caller.state.find_link(broker, name)?, "its node or the other broker has not responded yet".to_owned());
     let wait = async {
         loop {
             let seen = Seen::ask(&caller.seeing(caller.service().view()), broker).await;

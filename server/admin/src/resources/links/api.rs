@@ -47,14 +47,14 @@ view!(admin::Link as "Link", |it| {
     modified_on: Time,
 });
 
-const NAME: Field = path("link", Kind::Name, "The name of a link.");
+const NAME: Field = path("link", Kind::Name, "The name of a bridge.");
 const URL: Field = body("url", Kind::Text, "The other broker: mqtts://, wss://, mqtt:// or ws://, its host and port.");
 const VERSION: Field =
-    body("mqtt_version", Kind::Word(&["5.0", "3.1.1"]), "Without it, the link keeps its version. A new one has 5.0.");
-const CLIENT_ID: Field = body("client_id", Kind::Text, "Without it, the link keeps its client ID, or makes one up.");
+    body("mqtt_version", Kind::Word(&["5.0", "3.1.1"]), "Without it, the bridge keeps its version. A new one has 5.0.");
+const CLIENT_ID: Field = body("client_id", Kind::Text, "Without it, the bridge keeps its client ID, or makes one up.");
 const USER_NAME: Field = body("user_name", Kind::Text, "The link's user name there.");
 const PASSWORD: Field = body("password", Kind::Text, "Its password or token. It is never shown.");
-const CA: Field = body("ca", Kind::Text, "The authorities of the server's certificate, as PEM.");
+const CA: Field = body("ca", Kind::Text, "The CAs of the server's certificate, as PEM.");
 const CERTIFICATE: Field = body("certificate", Kind::Text, "A client certificate, as PEM.");
 const KEY: Field = body("key", Kind::Text, "Its private key, as PEM. It is never shown.");
 

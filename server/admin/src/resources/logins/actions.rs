@@ -27,7 +27,7 @@ pub async fn set(call: Call, r: admin::SetLoginRequest) -> ApiResult<admin::Logi
     let (target, request_id) = (BrokerRef::parse(&r.namespace, &r.broker)?, r.request_id.clone());
     let headers = r.headers.clone();
     if !headers.is_empty() && r.url.trim().is_empty() {
-        return Err(ApiError::invalid("headers are for a login server, so they need url"));
+        return Err(ApiError::invalid("headers are for an authentication server, so they need url"));
     }
     replace(call, &target, Some(login_rules(r)?), &headers, &request_id).await
 }

@@ -35,10 +35,10 @@ pub fn register(catalog: &mut Catalog) {
         /// was set before.
         PUT BROKER_PATH "/login", setLogin: set(SetLoginRequest {
             namespace: NAMESPACE, broker: BROKER,
-            url: body("url", Kind::Text, "The login server to ask at each CONNECT. Give this, `keys_url` or `keys`."),
+            url: body("url", Kind::Text, "The authentication server to call at each CONNECT. Give this, `keys_url` or `keys`."),
             headers: body("headers", Kind::Texts, HEADERS_DOC),
             keys_url: body("keys_url", Kind::Text, "Where the JSON Web Key Set is that verifies clients' tokens."),
-            keys: body("keys", Kind::Text, "Such a key set itself, as a text."),
+            keys: body("keys", Kind::Text, "Such a key set itself, as a string."),
             issuer: body("issuer", Kind::Text, "The `iss` that tokens must have. With `keys_url`, this or `audience` is needed."),
             other_issuers: body("other_issuers", Kind::Texts, "Further values that `iss` may have."),
             audience: body("audience", Kind::Text, "What the `aud` of tokens must contain."),
@@ -47,8 +47,8 @@ pub fn register(catalog: &mut Catalog) {
             any_client_id: body("any_client_id", Kind::Flag, "The login proves a name, and the client chooses its ID."),
             topics_claim: body("topics_claim", Kind::Text, "The claim with the topics; `topicAcl` if it is not given."),
             publish: body("publish", Kind::Texts,
-                "Topic filters to publish to, if the token or the answer has no topics. If neither this nor `subscribe` is \
-                 given: all."),
+                "Topic filters to publish to, if the token or the response has no topics. If neither this nor \
+                 `subscribe` is given: all."),
             subscribe: body("subscribe", Kind::Texts, "The same for subscribing."),
         });
         /// Clients of a broker can log in nowhere else any more. Connections that did are being closed.

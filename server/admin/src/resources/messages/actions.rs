@@ -124,7 +124,7 @@ fn ended(why: Refused) -> ApiError {
 }
 
 fn maybe_published() -> ApiError {
-    ApiError::new(ApiErrorKind::Unknown, "a node did not answer in time, so the message may have been published")
+    ApiError::new(ApiErrorKind::Unknown, "a node did not respond in time, so the message may have been published")
 }
 
 fn qos(number: u32) -> ApiResult<QoS> {

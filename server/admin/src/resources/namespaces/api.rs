@@ -37,7 +37,7 @@ pub fn register(catalog: &mut Catalog) {
         POST ACCOUNT_PATH "/namespaces", createNamespace [etag]: create(CreateNamespaceRequest {
             name: required(body("name", Kind::Name, "Unique in the cluster; a part of its brokers' host names.")),
             description: DESCRIPTION,
-            preset: body("preset", PRESETS, "How many brokers it may have: `standard` is 100, `beta` is 3."),
+            preset: body("preset", PRESETS, "Maximum number of brokers: `standard` is 100, `beta` is 3."),
         });
         /// Describes a namespace.
         GET NAMESPACE_PATH, describeNamespace [etag]: describe(DescribeNamespaceRequest { namespace: NAMESPACE });

@@ -52,7 +52,7 @@ const NAME: Field = path("queue", Kind::Name, "The name of a queue.");
 const KEEP: Field = body(
     "keep_s",
     Kind::Number { min: 0, max: u32::MAX as u64 },
-    "How long messages are kept for replays, seconds. 0 or absent: only until a worker has finished them.",
+    "How long messages are kept for replays, seconds. 0 or absent: only until a consumer has acknowledged them.",
 );
 const PARTITIONS: Field = body(
     "partitions",

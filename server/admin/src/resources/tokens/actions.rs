@@ -11,7 +11,7 @@ use crate::api::parse::{self, Target};
 use crate::api::{Access, ApiError, ApiErrorKind, ApiResult, Call, Caller, Listed, Service, rfc3339};
 
 /// How to create an API token of any lifetime without having one.
-const AS_OWNER: &str = "`rookery token create NAME --data-dir DIR`, with the data folder of a node on its machine";
+const AS_OWNER: &str = "`rookery token create NAME --data-dir DIR`, with the data directory of a node on its machine";
 /// Why the last administrator's token cannot be revoked.
 const LAST: &str =
     "no other API token can administer the whole cluster: create one first (`rookery token create NAME`)";
@@ -125,7 +125,7 @@ fn administers_alone(state: &State, id: TokenId, now: UnixMillis) -> bool {
 /// The error for a retry of a call that created a secret: the secret was only in the lost answer.
 pub fn made_before(what: &str, then: &str) -> ApiError {
     let message = format!(
-        "an earlier try of this request created the {what}, but its secret was only in the lost answer: {then}"
+        "an earlier try of this request created the {what}, but its secret was only in the lost response: {then}"
     );
     ApiError::new(ApiErrorKind::AlreadyExists, message)
 }

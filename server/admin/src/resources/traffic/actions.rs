@@ -43,7 +43,7 @@ pub async fn sample(call: Call, r: admin::SampleRequest) -> ApiResult<admin::Sam
     let filter = non_empty(r.filter);
     filter.as_deref().map(check_plain).transpose()?;
     let running = non_empty(r.sampler).map(|text| text.parse()).transpose();
-    let running = running.map_err(|_| ApiError::invalid("sampler must be that of an answer"))?;
+    let running = running.map_err(|_| ApiError::invalid("sampler must be that of a response"))?;
     let caller = call.read(Access::VIEWER).await?;
     let sampler = running.unwrap_or_else(|| caller.rng.u64());
     let wanted =

@@ -83,7 +83,7 @@ pub fn register(catalog: &mut Catalog) {
         GET BROKER_PATH "/sample", sampleTraffic: sample(SampleRequest {
             namespace: NAMESPACE, broker: BROKER,
             filter: query("filter", Kind::Text, "Only topics that match this filter."),
-            sampler: query("sampler", Kind::Text, "`sampler` of the previous answer. Without it, a sampler starts."),
+            sampler: query("sampler", Kind::Text, "`sampler` of the previous response. Without it, a sampler starts."),
             stop: query("stop", Kind::Flag, "Stop the sampler now, instead of 15 seconds after the last call."),
         });
     }

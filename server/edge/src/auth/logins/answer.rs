@@ -31,15 +31,15 @@ pub fn question(asked: &LoginRequest<'_>, broker: &str) -> Value {
 /// # Errors
 /// Why it is none.
 pub fn read_answer(asked: &LoginRequest<'_>, body: &[u8]) -> Result<ServerAnswer, String> {
-    let answer: Value = serde_json::from_slice(body).map_err(|_| "the answer is not JSON".to_owned())?;
+    let answer: Value = serde_json::from_slice(body).map_err(|_| "the response is not JSON".to_owned())?;
     match answer.get("result").and_then(Value::as_str) {
         Some("allow") => {}
         Some("deny" | "ignore") => return Ok(Err(Denied::LoginRefused)),
-        _ => return Err("the answer's `result` is neither \"allow\" nor \"deny\"".to_owned()),
+        _ => return Err("the response's `result` is neither \"allow\" nor \"deny\"".to_owned()),
     }
     let expires = match answer.get("expire_at") {
         None | Some(Value::Null) => None,
-        Some(value) => Some(time(value).ok_or("`expire_at` in the answer is not a time in seconds since 1970")?),
+        Some(value) => Some(time(value).ok_or("`expire_at` in the response is not a time in seconds since 1970")?),
     };
     let named = answer.get("clientid").and_then(Value::as_str).unwrap_or(asked.client_id);
     let verified = client_id(named).and_then(|client| {
@@ -49,7 +49,9 @@ pub fn read_answer(asked: &LoginRequest<'_>, body: &[u8]) -> Result<ServerAnswer
             _ if !asked.login.rules.any_client_id && answer["clientid"].is_string() => ClientIds::One,
             _ if !asked.login.rules.any_client_id => ClientIds::Unproven,
             Some(name) => ClientIds::ChosenBy(client_id(name)?.into()),
-            None => return Err(Denied::User("the client sent no user name, and the login server has named none")),
+            None => {
+                return Err(Denied::User("the client sent no user name, and the authentication server has named none"));
+            }
         };
         Ok(Verified {
             ids,
@@ -62,7 +64,7 @@ pub fn read_answer(asked: &LoginRequest<'_>, body: &[u8]) -> Result<ServerAnswer
         })
     });
     match verified {
-        Err(Denied::BadClaims(why)) => Err(format!("the answer cannot be used: {why}")),
+        Err(Denied::BadClaims(why)) => Err(format!("the response cannot be used: {why}")),
         known => Ok(known),
     }
 }

@@ -53,7 +53,7 @@ pub fn check_token(rules: &TokenRules, asked: &LoginRequest<'_>, now: UnixMillis
         "" => None,
         name => match claims.get(name) {
             Some(Value::String(client)) if !client.is_empty() => Some(client_id(client)?),
-            _ => return Err(bad(format!("{name}, which is the client ID, is missing or not a text"))),
+            _ => return Err(bad(format!("{name}, which is the client ID, is missing or not a string"))),
         },
     };
     let (client, ids) = match name {

@@ -118,7 +118,7 @@ fn tokens_of_another_issuer_are_checked() {
     }
     let bad = |why: &str| Denied::BadClaims(why.to_owned());
     let aud = || bad("aud does not contain the broker's audience");
-    let sub = || bad("sub, which is the client ID, is missing or not a text");
+    let sub = || bad("sub, which is the client ID, is missing or not a string");
     for (header, claims, why) in [
         (&ed, with("iss", json!("https://other.example")), bad("iss is not the issuer that the broker trusts")),
         (&ed, with("aud", json!("x")), aud()),

@@ -158,7 +158,7 @@ impl JsonSession {
     pub(super) fn on_answer(&mut self, step: &mut Step<'_>, answer: Result<Response, String>) -> Result<(), End> {
         let answer = answer.and_then(|answer| match answer.is_success() {
             true => Ok(answer),
-            false => Err(format!("the event handler has answered with status {}", answer.status)),
+            false => Err(format!("the event handler has responded with status {}", answer.status)),
         });
         let ack = match self.events.pop_front() {
             Some(Waiter::Request(ack)) => ack,

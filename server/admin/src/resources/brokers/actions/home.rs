@@ -70,7 +70,7 @@ pub fn message(state: &State, broker: &Broker) -> admin::Broker {
                 "clients in {region} wait one round trip to the nearest other region for each commit; new subscriptions and retained messages wait for all regions"
             ),
             format!(
-                "the loss of the region {region}, as far as the cluster bears it; clients there are not served during a cut"
+                "the loss of the region {region}, as far as the cluster tolerates it; clients there are not served during a network partition"
             ),
         )
     } else {

@@ -18,7 +18,7 @@ impl Seen<'_> {
         let some = |report: &Report| Some(report.unserved.clone()).filter(|shards| !shards.is_empty());
         let shards = self.reported(some).into_iter().map(|(shards, from)| {
             let (nodes, shards) = (self.nodes(&from), shards_named(&shards));
-            format!("{nodes} cannot serve the client IDs of {shards}: no leader answers")
+            format!("{nodes} cannot serve the client IDs of {shards}: no leader responds")
         });
         let disks = self.reports.iter().filter(|(_, report)| report.as_ref().is_some_and(|it| it.disk_hangs));
         let disks = disks.map(|(node, _)| {
@@ -42,7 +42,7 @@ impl Seen<'_> {
                     Some(format!("{cannot_reach} by TCP; connections go through {}", self.nodes(&[relay])))
                 }
                 Fault::Udp => Some(format!(
-                    "{cannot_reach} by UDP, or the answers are lost: open the port of cluster.listen for UDP on both sides"
+                    "{cannot_reach} by UDP, or the responses are lost: open the port of cluster.listen for UDP on both sides"
                 )),
             }
         };

@@ -40,22 +40,22 @@ impl Seen<'_> {
             warnings.push("a cluster of two nodes can stop when one of them fails: add a third node".to_owned());
         } else if !even.is_empty() {
             warnings.push(format!(
-                "an even number of voters, as in {}, bears no more failures than one voter less: add a node",
+                "an even number of voters, as in {}, tolerates no more failures than one voter less: add a node",
                 numbered("group", &even)
             ));
         }
         let is_unchosen = self.state.replication().replicas.is_none() && migrate::is_finished(self.state).is_ok();
         if is_unchosen && self.state.live_set().len() >= MOST_SHARD_REPLICAS {
             warnings.push(
-                "shards have three replicas, so the cluster does not bear two failures: choose with \
-                 `rookery cluster update --replicas 5` or `--replicas 3`"
+                "shards have three replicas, so the cluster does not tolerate two failures: choose with `rookery \
+                 cluster update --replicas 5` or `--replicas 3`"
                     .to_owned(),
             );
         }
         let needed = self.needed_regions(|_| true);
         if self.regions().len() > 1 && !needed.is_empty() {
             warnings.push(format!(
-                "the cluster cannot go on without {}: spread the nodes over three regions, so that none has half of the voters",
+                "the cluster cannot continue without {}: spread the nodes over three regions, so that none has half of the voters",
                 listed(&needed)
             ));
         }

@@ -58,7 +58,7 @@ impl Seen<'_> {
             }
             Lease::Never => Some(format!("{named} has joined, but was never started, or the others do not reach it")),
             Lease::Live if down || self.reports.get(&node.id) == Some(&None) => {
-                Some(format!("{named} is down or cut off"))
+                Some(format!("{named} is down or unreachable"))
             }
             Lease::Live => self.drain_in_words(node).map(|words| format!("{named} {words}")),
             Lease::Expired => {

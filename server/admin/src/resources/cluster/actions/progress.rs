@@ -95,7 +95,7 @@ impl Seen<'_> {
         let stay = "Its replicas stay where they are";
         Some(match (placement::suspected_cut(self.state), self.state.replication().replace_after()) {
             _ if !lost.is_empty() => format!(
-                "Start it: too few replicas of {} are left. If it is lost for good, see `rookery cluster recover-shards`",
+                "Start it: too few replicas of {} are left. If it is permanently lost, see `rookery cluster recover-shards`",
                 numbered("group", &lost)
             ),
             (Some(Cut::Region(region)), _) => format!("{stay}, because the whole region {region} is missing"),
@@ -105,7 +105,7 @@ impl Seen<'_> {
             (None, None) => format!("{stay} until you remove it"),
             (None, Some(after)) => {
                 format!(
-                    "Its replicas move to other nodes once it has been away for {}",
+                    "Its replicas move to other nodes once it has been offline for {}",
                     Lifetime::Seconds(after.as_secs())
                 )
             }

@@ -40,7 +40,7 @@ pub async fn recover_shards(call: Call, r: admin::RecoverShardsRequest) -> ApiRe
         return Ok(reply(&caller, &sources, true));
     }
     let message =
-        "the nodes are removed, and the recovery goes on by itself; the cluster's status says what it waits for";
+        "the nodes are removed, and the recovery continues by itself; the cluster's status says what it waits for";
     Err(ApiError::new(ApiErrorKind::NotEverywhere, message))
 }
 
@@ -61,7 +61,7 @@ async fn plan(caller: &Caller, names: &[String]) -> ApiResult<(BTreeSet<NodeId>,
     for node in others {
         let silent = || {
             format!(
-                "node {} does not answer for all its replicas, and may have the newest: start it and wait, or name it too",
+                "node {} does not respond for all its replicas, and may have the newest: start it and wait, or name it too",
                 node.name
             )
         };

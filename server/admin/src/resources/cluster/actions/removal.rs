@@ -84,7 +84,7 @@ async fn backlog_while_live(caller: &Caller, node: NodeId) -> Option<Vec<Undeliv
 
 /// What an unfinished removal waits for, and what the operator can do.
 async fn waits_for(caller: &Caller, node: NodeId) -> String {
-    let (view, goes_on) = (caller.service().view(), "This goes on by itself; run the command again to wait for it");
+    let (view, goes_on) = (caller.service().view(), "This continues by itself; run the command again to wait for it");
     if view.must_deliver(node) && !view.live_set().contains_key(&node) {
         return DOWN_WITH_BACKLOG.to_owned();
     }
@@ -94,7 +94,7 @@ async fn waits_for(caller: &Caller, node: NodeId) -> String {
                 Some(backlog) => backlog::in_words(&view, &backlog).join("; "),
                 None => "it has not confirmed that its ingests have delivered everything".to_owned(),
             };
-            format!("{what}. {goes_on}. To go on without these frames, stop the node first")
+            format!("{what}. {goes_on}. To continue without these frames, stop the node first")
         }
         0 => format!("its lease has not expired yet. {goes_on}"),
         // The metadata group counts as one too.
@@ -103,4 +103,4 @@ async fn waits_for(caller: &Caller, node: NodeId) -> String {
 }
 
 pub(super) const DOWN_WITH_BACKLOG: &str =
-    "it is down, and its ingests may have frames to deliver. Start it, or remove it again to go on without them";
+    "it is down, and its ingests may have frames to deliver. Start it, or remove it again to continue without them";

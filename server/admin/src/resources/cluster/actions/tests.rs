@@ -53,7 +53,7 @@ fn who_is_missing_for_a_majority_is_named() {
         Seen { own: NodeId(1), state: &state, members, groups: &metadata(leader), reports: NO_REPORTS }
             .lost_majority(certain)
     };
-    let two = "no majority: b and c are down or cut off. Start one of them";
+    let two = "no majority: b and c are down or unreachable. Start one of them";
     assert_eq!(lost(&[member(2, Down), member(3, Down)], Some(1), true).as_deref(), Some(two));
     assert_eq!(lost(&[member(2, Down), member(3, Suspect)], None, true), None);
     assert_eq!(lost(&[member(2, Down), member(3, Up)], Some(3), true), None);
@@ -74,7 +74,7 @@ fn a_healthy_cluster_has_no_problems_and_another_lists_them() {
     let moving = "not everything is in place yet: 3 groups are yet to be placed";
     assert_eq!(problems(&up, &metadata(Some(1)), Ok(()), Err("3 groups are yet to be placed".into())), [moving]);
     let one = problems(&[member(2, Down), member(3, Up)], &metadata(None), Err("why".into()), Err("x".into()));
-    assert_eq!(one, ["node b is down or cut off", "group 0 has no leader", "this node serves no clients: why"]);
+    assert_eq!(one, ["node b is down or unreachable", "group 0 has no leader", "this node serves no clients: why"]);
 }
 
 #[test]
@@ -93,7 +93,7 @@ fn the_reports_of_all_nodes_say_who_cannot_reach_whom() {
     let (problems, _) = said(&[], [refused(), refused(), None]);
     assert_eq!(
         problems,
-        ["node c is down or cut off", "nodes a and b cannot reach node c at c:1 by TCP: connection refused"]
+        ["node c is down or unreachable", "nodes a and b cannot reach node c at c:1 by TCP: connection refused"]
     );
 
     let down = [member(2, MemberState::Down), member(3, MemberState::Down)];
@@ -108,7 +108,7 @@ fn the_reports_of_all_nodes_say_who_cannot_reach_whom() {
 
     let lost = Some(Report { unserved: vec![GroupId(3), GroupId(7)], ..Report::default() });
     let (problems, _) = said(&[], [well(), lost, well()]);
-    assert_eq!(problems, ["node b cannot serve the client IDs of session shards 3 and 7: no leader answers"]);
+    assert_eq!(problems, ["node b cannot serve the client IDs of session shards 3 and 7: no leader responds"]);
 
     let (problems, _) = said(&[], [well(), Some(Report { ports_closed: true, ..Report::default() }), well()]);
     assert_eq!(
@@ -158,7 +158,9 @@ fn layouts_that_bear_less_than_they_seem_to_get_a_warning() {
     };
     assert!(warning(&["", ""], &[&[1]]).starts_with("a cluster of two nodes"));
     assert!(warning(&[""; 4], &[&[1, 2, 3, 4], &[1, 2, 3]]).starts_with("an even number of voters, as in group 0,"));
-    assert!(warning(&["eu", "eu", "us"], &[&[1, 2, 3]]).starts_with("the cluster cannot go on without the region eu:"));
+    assert!(
+        warning(&["eu", "eu", "us"], &[&[1, 2, 3]]).starts_with("the cluster cannot continue without the region eu:")
+    );
 }
 
 #[test]

@@ -94,7 +94,7 @@ pub async fn delete_credentials(
 
 /// The highest hash that the credential with this ID can have.
 fn hash_behind(id: &str) -> ApiResult<TextHash> {
-    let start = start_of_hash(id).ok_or_else(|| ApiError::invalid("after must be the `next` of an answer"))?;
+    let start = start_of_hash(id).ok_or_else(|| ApiError::invalid("after must be the `next` of a response"))?;
     let mut hash = [0xff; 32];
     hash[..8].copy_from_slice(&start.to_be_bytes());
     Ok(hash)

@@ -28,10 +28,10 @@ pub async fn ask(admitted: AdmittedRequest<'_>, body: Body) -> Result<Response, 
     match admitted.messages.ask(&admitted.by, message, memory, patience, admitted.from).await {
         Asked::Answered(answer) => Ok(response(*answer)),
         Asked::Nobody => Err(Failure::new(NOBODY, format!("nobody subscribes to {topic}"))),
-        Asked::Late => Err(Failure::new(NO_ANSWER, format!("no client answered within {} s", patience.as_secs()))),
+        Asked::Late => Err(Failure::new(NO_ANSWER, format!("no client responded within {} s", patience.as_secs()))),
         Asked::Refused(refused) => Err(refused.into()),
         Asked::Unknown => {
-            Err(Failure::new(MAYBE_PUBLISHED, "the request may have been published, but no answer can come"))
+            Err(Failure::new(MAYBE_PUBLISHED, "the request may have been published, but no response can come"))
         }
     }
 }

@@ -46,7 +46,7 @@ pub fn describe(paths: &mut Map<String, Value>) {
             "post",
             "request/{topic}",
             "requestAnswer",
-            "Publishes a message, and returns the payload of the first answer to it.",
+            "Publishes a message, and returns the payload of the first response to it.",
             payload,
             ASK,
             Some(&any),

@@ -14,8 +14,8 @@ const SECONDS: Kind = Kind::Number { min: 1, max: u32::MAX as u64 };
 const QOS: Field = query("qos", Kind::Number { min: 0, max: 2 }, "Quality of service; 1 if it is not given.");
 const RETAIN: Field = query("retain", Kind::Flag, "Whether the broker keeps the message for later subscribers.");
 const EXPIRY: Field = query("expiry", SECONDS, "How long the message may wait for a subscriber, seconds.");
-const RESPONSE: Field = query("response_topic", Kind::Text, "Where clients should publish an answer.");
-const CORRELATION: Field = query("correlation_data", Kind::Text, "What clients should return with an answer.");
+const RESPONSE: Field = query("response_topic", Kind::Text, "Where clients should publish a response.");
+const CORRELATION: Field = query("correlation_data", Kind::Text, "What clients should return with a response.");
 const USER: Field = query("user", Kind::Texts, "A user property, as NAME=VALUE; may be repeated.");
 
 /// Those of a publish.
@@ -28,14 +28,14 @@ pub const ASK: &[Field] = &[
     query(
         "response_topic",
         Kind::Text,
-        "Where the client should answer. If it is not given: a new topic below the topic.",
+        "Where the client should respond. If it is not given: a new topic below the topic.",
     ),
     CORRELATION,
     USER,
     query(
         "timeout",
         Kind::Number { min: 1, max: MOST_PATIENCE.as_secs() },
-        "How long to wait for the answer, seconds; 10 if it is not given.",
+        "How long to wait for the response, seconds; 10 if it is not given.",
     ),
 ];
 

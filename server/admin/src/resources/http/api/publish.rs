@@ -103,7 +103,7 @@ fn outcome(reason: ReasonCode) -> Value {
 }
 
 fn unknown() -> Failure {
-    Failure::new(MAYBE_PUBLISHED, "no answer came in time: the message may have been published, or not")
+    Failure::new(MAYBE_PUBLISHED, "no response came in time: the message may have been published, or not")
 }
 
 /// The answer for several messages. It succeeds if all of them were published. Those behind `outcomes` were not.

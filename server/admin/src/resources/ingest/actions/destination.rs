@@ -28,7 +28,7 @@ pub fn destination(caller: &Caller, id: IngestId, fields: &ingest::Destination) 
         (None, Some(old)) if fields.url.is_empty() => (&*old.name, &*old.prefix),
         (None, _) => {
             let folder = folder(fields)?;
-            return operates(caller, "a folder").map(|()| folder);
+            return operates(caller, "a directory").map(|()| folder);
         }
     };
     if !is_word(name, 3, 63, ".-_") || !name.starts_with(|c: char| c.is_ascii_alphanumeric()) {
@@ -140,11 +140,11 @@ fn folder(fields: &ingest::Destination) -> ApiResult<Destination> {
         return Err(invalid("give s3://BUCKET/PREFIX too, because the ingest has no bucket yet"));
     }
     if !path.starts_with('/') || path.len() > MAX_TEXT_BYTES || path.contains(char::is_control) {
-        return Err(invalid("it must be s3://BUCKET/PREFIX, or the absolute path of a folder"));
+        return Err(invalid("it must be s3://BUCKET/PREFIX, or the absolute path of a directory"));
     }
     let ingest::Destination { endpoint, region, access_key_id, secret_access_key, profile, .. } = fields;
     if [endpoint, region, access_key_id, secret_access_key, profile].iter().any(|field| !field.is_empty()) {
-        return Err(invalid("a folder has no endpoint, region or credentials"));
+        return Err(invalid("a directory has no endpoint, region or credentials"));
     }
     Ok(Destination::Folder(path.clone()))
 }

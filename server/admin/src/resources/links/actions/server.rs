@@ -28,7 +28,7 @@ pub fn server(
     let long = [("password", &r.password), ("ca", &r.ca), ("certificate", &r.certificate), ("key", &r.key)];
     let mut all = names.into_iter().chain(long.map(|it| (it, MAX_PEM_BYTES))).chain([(("url", &r.url), MAX_URL_BYTES)]);
     if let Some(((field, _), most)) = all.find(|((_, text), most)| text.len() > *most || text.contains('\0')) {
-        return Err(ApiError::invalid(format!("{field}: it may have at most {most} bytes, and no NUL character")));
+        return Err(ApiError::invalid(format!("{field}: it must have at most {most} bytes, and no NUL character")));
     }
     let url = url(caller, &r.url).map_err(|why| ApiError::invalid(format!("url: {why}")))?;
     check_tls(&url, r).map_err(ApiError::invalid)?;

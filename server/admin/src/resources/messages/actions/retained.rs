@@ -64,7 +64,7 @@ async fn page(
     check_plain(filter)?;
     let cursor = URL_SAFE_NO_PAD.decode(after).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
     if cursor.is_none() && !after.is_empty() {
-        return Err(ApiError::invalid("after must be the `next` of an answer"));
+        return Err(ApiError::invalid("after must be the `next` of a response"));
     }
     let asked = TrafficAsked::Retained(RetainedWanted { broker, filter: filter.to_owned(), after: cursor, most });
     let mut nodes = Vec::from_iter(state.live_in(state.cell_of(broker)));
@@ -76,7 +76,7 @@ async fn page(
             return Ok(admin::ListRetainedReply { messages: found.iter().filter_map(message).collect(), next });
         }
     }
-    Err(ApiError::unavailable("no node that has all retained messages of this broker answers"))
+    Err(ApiError::unavailable("no node that has all retained messages of this broker responds"))
 }
 
 fn message(SeenRetained { at, packet }: &SeenRetained) -> Option<admin::RetainedMessage> {
