@@ -210,23 +210,19 @@ impl Core {
         self.clients.open(now, from, server_name, transport)
     }
 
-    /// Takes over a connection of another worker. The driver then gives it what was read.
-    pub fn open_passed(&mut self, now: Moment, Passed { admitted, from, transport, is_local, .. }: Passed) -> ConnKey {
-        let key = self.open(now, from, None, transport);
-        self.clients.set_admitted(key, Box::new(admitted), is_local);
-        key
-    }
-
-    /// Takes over a connection from inside the node, whose client is `admitted` already.
-    pub fn open_local(
+    /// Takes over a connection whose client is `admitted` already, by another worker or inside the node.
+    ///
+    /// `is_local`: whether the client itself runs inside a node.
+    pub fn open_admitted(
         &mut self,
         now: Moment,
         from: SocketAddr,
         transport: Transport,
         admitted: Box<Admitted>,
+        is_local: bool,
     ) -> ConnKey {
         let key = self.open(now, from, None, transport);
-        self.clients.set_admitted(key, admitted, true);
+        self.clients.set_admitted(key, admitted, is_local);
         key
     }
 

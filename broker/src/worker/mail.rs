@@ -50,7 +50,8 @@ impl Turns {
                 self.adopt(key, incoming);
             }
             Mail::AdoptLocal { stream, from, transport, admitted } => {
-                let key = shared.core.borrow_mut().open_local(shared.config.clock.now(), from, transport, admitted);
+                let now = shared.config.clock.now();
+                let key = shared.core.borrow_mut().open_admitted(now, from, transport, admitted, true);
                 self.adopt(key, Box::new(Incoming::Local(stream)));
             }
             Mail::AdoptPassed { incoming, passed } => self.adopt_passed(incoming, *passed),
@@ -98,8 +99,9 @@ impl Turns {
         if let Err(error) = incoming.attach() {
             return tracing::warn!(%error, "a new connection cannot be served");
         }
-        let read = passed.read.clone();
-        let conn = shared.core.borrow_mut().open_passed(shared.config.clock.now(), passed);
+        let Passed { admitted, from, transport, is_local, read } = passed;
+        let now = shared.config.clock.now();
+        let conn = shared.core.borrow_mut().open_admitted(now, from, transport, Box::new(admitted), is_local);
         shared.step(Input::Read { conn, bytes: &read });
         self.adopt(conn, incoming);
     }

@@ -26,7 +26,7 @@ fn a_local_client_needs_no_credential_and_its_packets_are_not_counted() {
     let mut w = World::new();
     let settings = Arc::new(Settings { packets_per_second: 1, ..Settings::default() });
     let admitted = Box::new(Admitted::new(B, "own".into(), Principal::Hub(None), settings));
-    let conn = w.core.open_local(w.now, ([127, 0, 0, 1], 9).into(), Transport::Wss, admitted);
+    let conn = w.core.open_admitted(w.now, ([127, 0, 0, 1], 9).into(), Transport::Wss, admitted, true);
     let effects = w.packet(conn, Version::V5, &Packet::Connect(Box::new(Connect::new(Version::V5, "own"))));
     let [Effect::Claim(claim)] = &effects[..] else { panic!("{effects:?}") };
     w.grant("own", claim.nonce, 1);
