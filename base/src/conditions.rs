@@ -33,7 +33,6 @@ pub struct Callsite {
 
 /// The level of a log line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the levels of the log")]
 pub enum Severity {
     Error,
     Warn,

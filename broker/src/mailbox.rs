@@ -40,7 +40,6 @@ pub type Published = Box<dyn FnOnce(ReasonCode) + Send>;
 pub type ClientsAnswer = Box<dyn FnOnce(ClientsFound) + Send>;
 
 /// One message to a worker.
-#[expect(missing_docs, reason = "each variant's text tells its fields")]
 pub enum Mail {
     /// From the cluster's drivers.
     Cluster(ClusterEvent),

@@ -113,7 +113,6 @@ pub struct DevHub {
 
 /// A node of the cluster. Addresses are `host:port`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "named after the settings")]
 pub struct DevNode {
     pub id: u64,
     pub pid: u32,

@@ -13,7 +13,6 @@ use super::PortChoice;
 
 /// The ports of one node, all on loopback.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "named after the settings")]
 pub struct Ports {
     pub mqtt: u16,
     pub mqtts: u16,

@@ -14,7 +14,6 @@ pub const METADATA_HEADER: &str = "x-webpubsub-metadata-";
 
 /// The `dataType` of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the names are the protocol's")]
 pub enum Kind {
     Json,
     Text,
@@ -49,7 +48,6 @@ impl Kind {
 
 /// Bytes that are what their kind says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "named after their kinds")]
 pub enum Checked<'a> {
     Json(&'a str),
     Text(&'a str),

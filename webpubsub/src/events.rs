@@ -92,7 +92,6 @@ impl Handshake {
 
 /// What the connect event says of a CONNECT.
 #[derive(Clone, Copy, Debug)]
-#[expect(missing_docs, reason = "the names are MQTT's")]
 pub struct MqttConnect<'a> {
     pub version: u8,
     pub clean_start: bool,

@@ -52,7 +52,6 @@ impl Encoding {
 
 /// What a client asks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the names are the protocol's")]
 pub enum Request {
     JoinGroup(String),
     LeaveGroup(String),
@@ -98,7 +97,6 @@ pub type Outcome<'a, T = ()> = Result<T, (Failure, &'a str)>;
 
 /// A frame for a client that has no `sequenceId`.
 #[derive(Clone, Copy, Debug)]
-#[expect(missing_docs, reason = "the names are the protocol's")]
 pub enum Reply<'a> {
     Connected { connection: &'a str, user: Option<&'a str>, token: Option<&'a str> },
     Disconnected(&'a str),

@@ -65,7 +65,6 @@ impl Profile {
 
 /// Where a search for connections begins.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "named after the paths of the REST API")]
 pub enum Scope {
     #[default]
     Hub,

@@ -22,7 +22,6 @@ const CLOSED: &str = "Closed by REST API.";
 
 /// What a request asks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "each variant's text tells its fields")]
 pub enum Call {
     /// Send `data`, which lives for `ttl` seconds.
     Send { to: Selection, data: Data, ttl: Option<u32> },

@@ -31,7 +31,6 @@ pub enum Action {
 
 /// What holds for all fragments of a stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the names are the protocol's")]
 pub struct Terms {
     pub group: String,
     pub no_echo: bool,

@@ -35,7 +35,6 @@ impl Key {
 
 /// Why a token is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[expect(missing_docs, reason = "the messages tell")]
 pub enum BadToken {
     #[error("there is no token: send it as access_token in the URL, or as `Authorization: Bearer`")]
     Missing,

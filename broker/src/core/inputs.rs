@@ -18,7 +18,6 @@ use crate::mqtt::codec::ReasonCode;
 
 /// An event for a worker.
 #[derive(Debug)]
-#[expect(missing_docs, reason = "each variant's text tells its fields")]
 pub enum Input<'a> {
     /// Bytes arrived from a client.
     Read { conn: ConnKey, bytes: &'a [u8] },
@@ -109,13 +108,11 @@ pub enum Via<'a> {
     Worker,
     /// Another node: batch `seq` of one of its workers. All of `workers` get the batch. They compute the same choice of
     /// who selects the member for each shared subscription.
-    #[expect(missing_docs, reason = "the text tells them")]
     Node { workers: &'a [WorkerId], seq: u64 },
 }
 
 /// An action for the driver.
 #[derive(Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "each variant's text tells its fields")]
 pub enum Effect {
     /// Check a token, off this thread (R18); answered by [`Input::Authenticated`].
     Authenticate { conn: ConnKey, request: Box<AuthRequest> },

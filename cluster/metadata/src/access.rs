@@ -38,7 +38,6 @@ pub(super) struct BrokerAccess {
 
 /// For each kind of client, the number of the last change of its rules. A connection ends when that moves on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "named after the kinds")]
 pub struct AccessVersions {
     pub users: u64,
     pub anonymous: u64,
@@ -77,7 +76,6 @@ pub struct Anonymous {
 
 /// Changes of [`AccessRules`]. What is `None` stays as it is.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the fields are documented in the record, where they have the same names")]
 pub struct AccessPatch {
     pub user_topics: Option<Option<TopicRules>>,
     pub anonymous: Option<Option<Anonymous>>,

@@ -16,7 +16,6 @@ use super::tokens::{ApiToken, Scope};
 
 /// A command about administrators.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "the fields are documented in the records, where they have the same names")]
 pub enum Administer {
     /// Creates an API token that may do less than everything in its scope.
     CreateToken {

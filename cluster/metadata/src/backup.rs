@@ -43,7 +43,6 @@ const STORED: usize = 2000;
 
 /// One record of a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "named after what they hold")]
 pub enum Entry {
     Account(Account),
     Namespace(Namespace),
@@ -123,7 +122,6 @@ impl Entry {
 
 /// Where the next part begins: after the named record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "named after the records that follow")]
 pub enum Cursor {
     Accounts(Option<AccountId>),
     Namespaces(Option<NamespaceId>),

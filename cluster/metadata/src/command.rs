@@ -45,7 +45,6 @@ pub struct Command {
 
 /// A change of the metadata. New variants and fields come last.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "the fields are documented in the records, where they have the same names")]
 pub enum CommandBody {
     /// Initializes the cluster's metadata, once. `shards` session groups share the slots (R6).
     InitCluster {

@@ -32,7 +32,6 @@ pub(super) struct FormerNames {
 
 /// A change of names.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "the fields are documented in the records, where they have the same names")]
 pub enum NameChange {
     /// Renames a namespace. (`UpdateBroker` renames a broker.)
     RenameNamespace { id: NamespaceId, name: Name },
@@ -44,7 +43,6 @@ pub enum NameChange {
 
 /// The former names of one namespace or broker, for a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "named after what they hold")]
 pub enum FormerNamesOf {
     Namespace(NamespaceId, Vec<Name>),
     Broker(BrokerId, Vec<Name>),

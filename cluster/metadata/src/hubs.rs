@@ -60,7 +60,6 @@ pub struct HubHandler {
 
 /// A change of hubs. A hub is deleted with its broker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the fields are documented in the records, where they have the same names")]
 pub enum HubChange {
     /// Creates the hub and its broker, which gets `name` and the signing `keys`.
     Create {

@@ -46,7 +46,6 @@ pub struct NewIngestKey {
 
 /// A change of ingests.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the fields are documented in the records, where they have the same names")]
 pub enum IngestChange {
     Create {
         id: IngestId,

@@ -100,7 +100,6 @@ pub struct RemoteServer {
 
 /// A change of links.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the fields are documented in the records, where they have the same names")]
 pub enum LinkChange {
     Create {
         id: LinkId,

@@ -70,7 +70,6 @@ pub struct PushTarget {
 
 /// What changes in a push subscription. `None` leaves a field as it is.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the fields are documented in the records, where they have the same names")]
 pub struct PushPatch {
     pub url: Option<String>,
     pub dead_letter_topic: Option<Option<String>>,
@@ -81,7 +80,6 @@ pub struct PushPatch {
 
 /// A change of push subscriptions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the fields are documented in the records, where they have the same names")]
 pub enum PushChange {
     Create { id: PushId, broker: BrokerId, name: Name, filter: String, target: PushTarget },
     Update { broker: BrokerId, name: Name, patch: PushPatch },

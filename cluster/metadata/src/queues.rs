@@ -24,7 +24,6 @@ pub const PARTITION_BYTES: RangeInclusive<u64> = 1 << 10..=1 << 40;
 
 /// A change of named queues.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the fields are documented in the records, where they have the same names")]
 pub enum QueueChange {
     Create {
         id: NamedQueueId,

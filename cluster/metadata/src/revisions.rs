@@ -19,7 +19,6 @@ pub const MAX_REVISIONS: usize = 10_000;
 
 /// What a revision is about. New variants come last.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "named after the resources")]
 pub enum RevisedKind {
     #[default]
     Cluster,

@@ -55,7 +55,6 @@ pub struct Passed {
 
 /// A change of what verifies clients or decrypts secrets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "the fields are documented in the records, where they have the same names")]
 pub enum TrustCommand {
     /// Like `CommandBody::RotateKeys`. The retired key is removed after `overlap` milliseconds; `None`: never.
     Rotate { broker: BrokerId, next: NewKey, overlap: Option<u64> },

@@ -132,7 +132,6 @@ pub enum Proposal {
         after: Option<Arc<str>>,
     },
     /// Like [`Proposal::Claim`], and the shard makes client events for the connection. Since level 9.
-    #[expect(missing_docs, reason = "the fields of `Claim`")]
     WatchedClaim {
         key: ClaimKey,
         nonce: Nonce,
@@ -171,7 +170,6 @@ pub enum Proposal {
         membership: Membership,
     },
     /// Like [`Proposal::Claim`] or [`Proposal::WatchedClaim`], and says who claims. Since level 13.
-    #[expect(missing_docs, reason = "the fields of `Claim`")]
     OwnedClaim {
         key: ClaimKey,
         nonce: Nonce,

@@ -63,7 +63,6 @@ pub trait WorkerPort: Send + Sync + 'static {
 pub type SharedWorkerPort = Arc<dyn WorkerPort>;
 
 /// What drivers tell a worker.
-#[expect(missing_docs, reason = "the fields of a variant are told in its line")]
 #[derive(Clone, Debug)]
 pub enum ClusterEvent {
     /// Publishes from another node. The worker delivers them in order to its own subscribers, and never forwards them

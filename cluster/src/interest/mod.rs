@@ -71,7 +71,6 @@ pub type Link = u64;
 
 /// An event for [`Exchange::step`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the text of a variant names its fields")]
 pub enum Input {
     /// The live set as this node knows it, without this node.
     Live(BTreeMap<NodeId, IncarnationNumber>),
@@ -100,7 +99,6 @@ pub enum Input {
 
 /// An action for the driver. Perform them in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the text of a variant names its fields")]
 pub enum Output {
     /// Apply `list` to the `InterestTable`, and post the result to `workers` as `ClusterEvent::Interest`.
     Interest { workers: Vec<WorkerId>, token: u64, list: List },

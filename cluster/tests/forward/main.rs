@@ -1,5 +1,5 @@
 //! Real `Forward`s over loopback TCP: streams that break, barriers, credit, incarnations that end.
-#![allow(clippy::unwrap_used, missing_docs, reason = "a test may panic")]
+#![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 mod retained;
 mod world;

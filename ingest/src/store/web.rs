@@ -26,7 +26,6 @@ pub trait Web: Send + Sync + 'static {
 }
 
 /// A request.
-#[expect(missing_docs, reason = "named as in HTTP")]
 pub struct WebRequest {
     pub method: http::Method,
     pub url: String,
@@ -38,7 +37,6 @@ pub struct WebRequest {
 }
 
 /// An answer.
-#[expect(missing_docs, reason = "named as in HTTP")]
 pub struct WebAnswer {
     pub status: u16,
     pub headers: Vec<(String, String)>,

@@ -15,7 +15,6 @@ const SHOWN: usize = 64;
 
 /// The type of a column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "named as in SQL")]
 pub enum Type {
     Varchar,
     Boolean,

@@ -16,7 +16,6 @@ pub fn family(fault: &str) -> &str {
 
 /// One fault, from its injection until it was healed.
 #[derive(Clone, Debug)]
-#[expect(missing_docs, reason = "as in `Event::Fault`")]
 pub struct Span<'a> {
     /// The index of its entry.
     pub position: usize,

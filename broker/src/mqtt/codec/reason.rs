@@ -12,7 +12,6 @@ pub struct ReasonCode(u8);
 
 macro_rules! codes {
     ($($name:ident = $value:literal, $text:literal;)*) => {
-        #[expect(missing_docs, reason = "the names are the standard's")]
         impl ReasonCode {
             $(pub const $name: ReasonCode = ReasonCode($value);)*
 
@@ -123,7 +122,6 @@ impl fmt::Display for ReasonCode {
 
 /// A CONNACK's return code in 3.1.1 (3.1.1: 3.2.2.3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[expect(missing_docs, reason = "the names are the standard's")]
 pub enum ConnectReturnCode {
     Accepted = 0,
     UnacceptableProtocolVersion = 1,

@@ -65,7 +65,6 @@ pub enum Sender {
 /// The upper four bits of a packet's first byte (2.1.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
-#[expect(missing_docs, reason = "the names are the standard's")]
 pub enum PacketType {
     Connect = 1,
     Connack = 2,
@@ -119,7 +118,6 @@ impl PacketType {
 
 /// Any packet, owning its contents.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the names are the standard's")]
 pub enum Packet {
     Connect(Box<Connect>),
     Connack(Box<Connack>),

@@ -15,7 +15,6 @@ use crate::state::State;
 
 /// A change of the rules of a broker's hook or logins.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the fields are documented in the records, where they have the same names")]
 #[expect(clippy::large_enum_variant, reason = "it exists only for a moment")]
 pub enum RulesChange {
     /// Sets for which messages a broker's hook is asked, and what happens when it fails.
@@ -30,7 +29,6 @@ pub enum RulesChange {
 
 /// Rules of one broker in a backup. They come after the broker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "named after what they hold")]
 #[expect(clippy::large_enum_variant, reason = "it exists only for a moment")]
 pub enum RulesEntry {
     Hook(BrokerId, HookRules),

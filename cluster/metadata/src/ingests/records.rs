@@ -54,7 +54,6 @@ pub struct IngestSettings {
 
 /// What changes in the settings of an ingest. `None` leaves a field as it is.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the fields are documented in the records, where they have the same names")]
 pub struct IngestPatch {
     pub destination: Option<Destination>,
     pub seal_age_ms: Option<u64>,

@@ -32,7 +32,6 @@ pub enum Edit {
 
 /// What a [`NoteCommand`] does. Where `by` is not the note's keeper, or cannot become it, the command is refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "each variant's text tells its fields")]
 pub enum NoteAction {
     /// Adds the note if it is missing, and makes `by` its keeper. For a session, `by` must hold the claim on `client`, and
     /// gets the `first` subscriptions if they fit. Answered by [`NoteOutcome::Opened`].

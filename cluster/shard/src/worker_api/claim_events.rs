@@ -6,7 +6,6 @@ use super::{QueueState, SessionGrant, Subscription};
 use crate::Refusal;
 
 /// News about a connection's claim.
-#[expect(missing_docs, reason = "the fields of a variant are told in its line")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClaimEvent {
     /// The connection now serves the client. This needs no answer. If the connection is gone, call `Sessions::release`.

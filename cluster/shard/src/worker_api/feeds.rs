@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 use super::{BorrowOrder, Borrower, InterestChange, Loan, QueueReport, QueueReports, Receipt, Run};
 
 /// What the driver of feeds tells a worker.
-#[expect(missing_docs, reason = "the fields of a variant are told in its line")]
 #[derive(Clone, Debug)]
 pub enum FeedEvent {
     /// The filters of a shard. The first event has all of them. The worker applies them, and calls [`Receipt::done`].
@@ -85,7 +84,6 @@ pub struct Reader {
 }
 
 /// What a reader asks for. Messages come while it has credit; the last one may exceed that.
-#[expect(missing_docs, reason = "the fields of a variant are told in its line")]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FeedOrder {
     /// It `wants` these positions, and has so much `credit`.

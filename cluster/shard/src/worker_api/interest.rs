@@ -39,7 +39,6 @@ pub enum Holder {
 }
 
 /// One change of interest.
-#[expect(missing_docs, reason = "the fields of a variant are told in its line")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum InterestChange {
     /// `holder` has subscribers to `filter`, or members of a shared subscription (`$share/name/filter`). The filter is

@@ -68,7 +68,6 @@ impl LoanCredit {
 }
 
 /// What a borrower tells the leader.
-#[expect(missing_docs, reason = "the fields of a variant are told in its line")]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BorrowOrder {
     /// It wants messages, also if the subscription has no queue yet.

@@ -70,7 +70,6 @@ pub struct SeenTraffic {
 
 /// The counters of a broker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "as in the API's `BrokerCounters`")]
 pub struct Counters {
     pub connections: u64,
     pub received: u64,
@@ -82,7 +81,6 @@ pub struct Counters {
 
 /// All brokers of a node in one interval of its history.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "as in the API's `NodeHistory`")]
 pub struct Totals {
     pub connections: u64,
     pub queued: u64,

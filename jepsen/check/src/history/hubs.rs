@@ -43,7 +43,6 @@ pub enum Permission {
 /// A step of one connection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[expect(missing_docs, reason = "the variants explain their fields")]
 pub enum Step {
     /// The client is about to open a socket, for a new connection or to recover.
     Dials { node: Node },
@@ -70,7 +69,6 @@ pub enum Step {
 /// Some connections of the hub.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[expect(missing_docs, reason = "as in the REST API")]
 pub enum Target {
     Hub,
     Group(String),
@@ -101,7 +99,6 @@ impl Order {
 /// What an [`Order`] does.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[expect(missing_docs, reason = "the variants explain their fields")]
 pub enum Action {
     /// Sends a message. A caller waits for the answer before its next call.
     Send { caller: u64, message: Message },

@@ -30,7 +30,6 @@ pub struct Entry {
 /// Something that happened. Reason codes are those of MQTT 5, also for clients of MQTT 3.1.1.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
-#[expect(missing_docs, reason = "each variant explains the fields that their names do not")]
 pub enum Event {
     /// The first entry.
     Begin(Box<Setup>),
@@ -297,7 +296,6 @@ pub enum End {
 /// A request of [`Event::Call`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[expect(missing_docs, reason = "the variants explain their fields")]
 pub enum Request {
     /// Stores a value in the metadata.
     Write { key: String, value: Message },

@@ -31,7 +31,6 @@ pub const AFTERMATH: Time = 30 * SECOND;
 
 /// A promise of docs/concepts/guarantees.md, of a feature's guide, or of every run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "`title` explains them")]
 pub enum Promise {
     P1,
     P2,

@@ -164,7 +164,7 @@ async fn run(site: Site, port: Port, budgets: Arc<Budgets>, shutdown: impl Futur
         while tasks.try_join_next().is_some() {}
         tasks.spawn(site.clone().serve(stream, usage, from, stop.subscribe()));
     };
-    let steps = Budget::new();
+    let steps = Budget::default();
     tokio::select! {
         () = steps.per_turn(acceptor.accept_all(&steps, start)) => {}
         () = shutdown => {}

@@ -72,7 +72,7 @@ impl Listener {
     /// Accepts connections until it is aborted. This one task polls all handshakes of the listener, a limited number of
     /// steps each time. So a flood of handshakes delays only itself, and other listeners get their turns (R18).
     pub async fn run(self) {
-        let budget = Budget::new();
+        let budget = Budget::default();
         budget.per_turn(self.accept(&budget)).await;
     }
 

@@ -13,11 +13,13 @@ pub(super) const STEPS_PER_TURN: usize = 16;
 #[derive(Clone, Debug)]
 pub struct Budget(Arc<AtomicUsize>);
 
-impl Budget {
-    pub fn new() -> Self {
+impl Default for Budget {
+    fn default() -> Self {
         Self(Arc::new(AtomicUsize::new(STEPS_PER_TURN)))
     }
+}
 
+impl Budget {
     /// Runs `task` and gives it a full budget at the start of each turn.
     pub async fn per_turn<T>(&self, task: impl Future<Output = T>) -> T {
         let mut task = std::pin::pin!(task);
@@ -61,7 +63,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_turn_has_so_many_steps_and_the_next_goes_on() {
-        let budget = Budget::new();
+        let budget = Budget::default();
         let done = AtomicUsize::new(0);
         let mut handshakes: FuturesUnordered<_> =
             (0..5 * STEPS_PER_TURN).map(|_| budget.meter(async { done.fetch_add(1, Ordering::Relaxed) })).collect();

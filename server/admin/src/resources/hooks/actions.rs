@@ -24,7 +24,7 @@ pub async fn status(call: Call, r: admin::HookStatusRequest) -> ApiResult<admin:
     let broker = caller.broker(&target)?.id;
     let (answers, absent) = caller.ask_each(HookStatus(broker)).await;
     let latest = |callee: Callee| {
-        let all = answers.iter().map(|(_, activity)| &activity[callee as usize]);
+        let all = answers.values().map(|activity| &activity[callee as usize]);
         let ((ended, took), error) =
             (all.clone().filter_map(|it| it.last).max()?, all.filter_map(|it| it.error.as_ref()).max());
         Some(admin::HookActivity {
