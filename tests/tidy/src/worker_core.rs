@@ -25,11 +25,9 @@ const HANDLERS: &[&str] = &[
     "sys_topics",
     "buffers",
     "subscribe",
-    "park",
     "end",
     "connack",
     "resume",
-    "switch",
     "from_shard",
     "roster",
     "connect",
@@ -40,7 +38,6 @@ const HANDLERS: &[&str] = &[
     "events",
     "hook",
     "read",
-    "backup",
     "tick",
     "mod",
 ];
@@ -49,7 +46,7 @@ const HANDLERS: &[&str] = &[
 const OWNERS: &[(&str, &str)] = &[
     ("clients/mod.rs", "Clients"),
     ("clients/client.rs", "Client"),
-    ("clients/connection.rs", "Importing"),
+    ("clients/connection.rs", "Resuming"),
     ("tenants/mod.rs", "Tenants"),
     ("tenants/tenant.rs", "Tenant"),
     ("routes/mod.rs", "Routes"),
@@ -107,7 +104,7 @@ fn handlers_do_not_call_each_other_in_circles() {
         .map(|file| (file.path[CORE.len()..].split(['/', '.']).next().unwrap_or_default(), code_of(&file.text)))
         .collect();
     assert!(HANDLERS.iter().all(|name| handlers.iter().any(|(handler, _)| handler == name)), "a handler is gone");
-    report("a handler calls only those before it in tests/tidy/worker_core.rs", &backward(&handlers));
+    report("a handler calls only those before it in tests/tidy/src/worker_core.rs", &backward(&handlers));
 }
 
 #[test]
