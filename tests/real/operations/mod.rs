@@ -6,6 +6,7 @@ mod bench;
 mod dev_folder;
 mod listeners;
 mod log;
+mod manual;
 mod proxies;
 mod refusals;
 mod threads;
