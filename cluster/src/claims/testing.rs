@@ -110,11 +110,6 @@ impl World {
         self.status.send_modify(|n| *n += 1);
     }
 
-    /// Removes the replica of `group` from `node`.
-    pub fn drop_replica(&self, group: GroupId, node: NodeId) {
-        self.groups.lock().get_mut(&group).unwrap().replicas.remove(&node);
-    }
-
     pub fn cut(&self, node: NodeId) {
         self.cut.lock().insert(node);
     }
