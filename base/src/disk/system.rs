@@ -73,15 +73,20 @@ impl Disk for SystemDisk {
         let mut options = OpenOptions::new();
         let file = options.read(true).write(true).create(true).truncate(false).mode(FILE_MODE).open(path)?;
         rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive)?;
-        Ok(Box::new(FileLock { _file: file }))
+        Ok(Box::new(FileLock(file)))
     }
 }
 
-struct FileLock {
-    _file: File,
-}
+struct FileLock(File);
 
 impl DiskLock for FileLock {}
+
+impl Drop for FileLock {
+    /// Closing the file is not enough: a child process that is being started has a copy of the descriptor until its exec.
+    fn drop(&mut self) {
+        let _ = rustix::fs::flock(&self.0, rustix::fs::FlockOperation::Unlock);
+    }
+}
 
 impl DiskFile for File {
     fn len(&self) -> io::Result<u64> {
@@ -102,5 +107,22 @@ impl DiskFile for File {
 
     fn sync_data(&self) -> io::Result<()> {
         File::sync_data(self)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_dropped_lock_is_free_although_a_copy_of_its_descriptor_is_open() {
+        let path = std::env::temp_dir().join(format!("rookery-inherited-lock-{}", std::process::id()));
+        let lock = FileLock(File::create(&path).unwrap());
+        rustix::fs::flock(&lock.0, rustix::fs::FlockOperation::LockExclusive).unwrap();
+        let _inherited = lock.0.try_clone().unwrap();
+        assert!(SystemDisk.lock(&path).is_err());
+        drop(lock);
+        assert!(SystemDisk.lock(&path).is_ok());
+        std::fs::remove_file(path).unwrap();
     }
 }
