@@ -323,7 +323,7 @@ impl Api {
         Ok(reply.take().expect("the successful attempt has stored its reply"))
     }
 
-    /// Makes `call` at one endpoint after another. It is not generic, so that it is compiled once for all commands.
+    /// Makes `call` at one endpoint after another. A generic function would be compiled again for each command.
     async fn try_endpoints<'a>(
         &self,
         repeatable: bool,

@@ -13,7 +13,7 @@ use super::grpc::incarnation_to_wire;
 /// Time limit for an answer.
 const WITHIN: Duration = Duration::from_secs(2);
 
-/// Whether this incarnation of another node says that it is ready for `level`.
+/// Asks a peer whether the given incarnation is ready for `level`.
 pub async fn is_ready_for(peers: &SharedPeers, incarnation: Incarnation, level: Level) -> bool {
     let Some(channel) = peers.channel(incarnation.node, Purpose::Control) else { return false };
     let (mut client, incarnation) = (Client::new(channel), Some(incarnation_to_wire(incarnation)));

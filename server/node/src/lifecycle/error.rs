@@ -88,7 +88,7 @@ pub enum NodeError {
         "this node belongs to the home {0:?}, so node.region must stay {0:?}; to move it, remove it from the cluster and let it join again"
     )]
     LeftHome(String),
-    /// The node with this name runs a release that cannot work beside this one.
+    /// The named peer runs an incompatible release.
     #[error(
         "node {0} runs Rookery 0.1.0 or earlier, which cannot work beside this release: stop all nodes together, upgrade all of \
          them, and start them again; or upgrade node by node to 0.2.0 first"
