@@ -27,17 +27,17 @@ macro_rules! figures {
 pub const FIGURES: &[Figure] = figures! {
     accepted_frames, "rookery_ingest_accepted_frames_total", "Frames that were written to the log.";
     accepted_bytes, "rookery_ingest_accepted_bytes_total", "Bytes of the frames that were written to the log.";
-    refused_requests, "rookery_ingest_refused_requests_total", "HTTP requests that the log had no room for.";
+    refused_requests, "rookery_ingest_refused_requests_total", "HTTP requests refused because the log was full.";
     sealed_bytes, "rookery_ingest_sealed_bytes_total", "Bytes of the segments that were sealed.";
     delivered_segments, "rookery_ingest_delivered_segments_total", "Segments that got their commit marker.";
     delivered_bytes, "rookery_ingest_delivered_bytes_total", "Bytes of the objects that commit markers list.";
     view_rows, "rookery_ingest_view_rows_total", "Rows that views made.";
     view_files, "rookery_ingest_view_files_total", "Files that views made.";
     dead_letters, "rookery_ingest_dead_letters_total", "Records that a view could not convert.";
-    delivery_errors, "rookery_ingest_delivery_errors_total", "Deliveries that failed, and were tried again.";
+    delivery_errors, "rookery_ingest_delivery_errors_total", "Deliveries that failed and were retried.";
     log_errors, "rookery_ingest_log_errors_total", "Writes to the log or its copy that failed, and damaged segments.";
     backlog_bytes, "rookery_ingest_backlog_bytes", "Bytes of accepted frames that have no commit marker yet.";
-    copied_bytes, "rookery_ingest_copied_bytes", "Bytes of other nodes' segments that this node keeps.";
+    copied_bytes, "rookery_ingest_copied_bytes", "Bytes of other nodes' segments that this node stores.";
 };
 
 /// The status of an ingest: the sums, and each node by its name. `None`: the node did not answer.

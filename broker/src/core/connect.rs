@@ -189,7 +189,7 @@ impl Core {
         // The token may have been revoked since it was checked (P2). The reason code from `admits` is for DISCONNECT
         // and not always valid in CONNACK, so it is not used here.
         let refusal = if view.admits(admitted).is_err() {
-            Some(Ending::with(ReasonCode::NOT_AUTHORIZED, "the token is not valid any more"))
+            Some(Ending::with(ReasonCode::NOT_AUTHORIZED, "the credential is no longer valid"))
         } else if self.is_cut_off && !view.serves_cut_off(admitted.broker) {
             Some(CUT_OFF)
         } else if !self.tenants.may_keep(admitted.broker, more) {
@@ -233,7 +233,7 @@ impl Core {
                 Ending::with(ReasonCode::SERVER_UNAVAILABLE, "a newer connection of this client replaced this one")
             }
             ClaimRefusal::Unavailable => {
-                Ending::with(ReasonCode::SERVER_UNAVAILABLE, "too few nodes can be reached to admit the client")
+                Ending::with(ReasonCode::SERVER_UNAVAILABLE, "too few nodes are reachable to accept the client")
             }
             ClaimRefusal::OtherOwner => OTHER_OWNER,
             ClaimRefusal::TooFast => {

@@ -47,7 +47,7 @@ impl Core {
                     Ok(Delivery::Queued) => ("queued", "behind messages that the client has yet to acknowledge"),
                     Ok(Delivery::Dropped(why)) => ("dropped", DropReason::Subscriber(*why).label()),
                     Err(Skipped::MemoryLimit) => ("dropped", limit.map_or("", |limit| limit.drop_reason().label())),
-                    Err(Skipped::Gone) => ("dropped", "the client has left"),
+                    Err(Skipped::Gone) => ("dropped", "the client has disconnected"),
                     // Its shard says what becomes of the message.
                     Err(Skipped::Forbidden) => ("dropped", "the client may not receive this topic"),
                     Err(Skipped::Fed) => continue,

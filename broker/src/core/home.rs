@@ -8,7 +8,7 @@ use crate::mqtt::codec::ReasonCode;
 use crate::mqtt::session::Ending;
 
 pub(super) const CUT_OFF: Ending =
-    Ending::with(ReasonCode::SERVER_UNAVAILABLE, "the broker's home is cut off from the cluster");
+    Ending::with(ReasonCode::SERVER_UNAVAILABLE, "the broker's home region is partitioned from the cluster");
 
 impl Core {
     /// The client of a closing connection, if its socket must go to another cell.

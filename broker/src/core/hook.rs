@@ -74,7 +74,7 @@ pub struct ProgramPublish {
 /// The hook has dropped the message.
 const DROPPED: Ending = Ending::with(ReasonCode::NOT_AUTHORIZED, "the broker's hook has dropped the message");
 /// The hook gave no valid answer.
-const FAILED: Ending = Ending::with(ReasonCode::UNSPECIFIED_ERROR, "the broker's hook did not answer");
+const FAILED: Ending = Ending::with(ReasonCode::UNSPECIFIED_ERROR, "the broker's hook did not respond");
 /// The hook returned a payload with which the message is too large.
 const TOO_LARGE: Ending =
     Ending::with(ReasonCode::IMPLEMENTATION_SPECIFIC, "the broker's hook returned a payload that is too large");

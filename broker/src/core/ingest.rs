@@ -15,7 +15,7 @@ pub(super) const WINDOW_BYTES: usize = 4 << 20;
 /// What a message counts besides its topic and its payload, bytes.
 const MESSAGE_BYTES: usize = 32;
 
-const CLOSED: Ending = Ending::with(ReasonCode::SERVER_BUSY, "the ingest takes no messages on this node");
+const CLOSED: Ending = Ending::with(ReasonCode::SERVER_BUSY, "the ingest accepts no messages on this node");
 
 /// Messages for the log of an ingest, in their order of arrival.
 #[derive(Debug, Default, PartialEq, Eq)]

@@ -98,7 +98,7 @@ impl Core {
     pub(super) fn on_no_memory(&mut self, key: ConnKey, out: &mut Vec<Effect>) {
         let ending = match self.clients.holding(key).and_then(|holding| holding.broker) {
             Some(_) => Ending::with(ReasonCode::QUOTA_EXCEEDED, "the broker has used up its memory on this node"),
-            None => Ending::with(ReasonCode::SERVER_BUSY, "too many connections wait to be admitted at this node"),
+            None => Ending::with(ReasonCode::SERVER_BUSY, "too many unauthenticated connections on this node"),
         };
         self.note_last_refusal(key, ending);
         self.end_all(vec![(key, ending)], out);

@@ -173,7 +173,7 @@ impl Core {
         let Some(retaining) = &self.retention.by else { return Ok(None) };
         let durable = message.qos != QoS::AtMostOnce;
         if durable && !replica_routes.suffice() {
-            let why = "too few nodes are live to keep the message safely";
+            let why = "too few nodes are live to store the message safely";
             return Err(Ending::with(ReasonCode::IMPLEMENTATION_SPECIFIC, why));
         }
         let mut body = BytesMut::new();

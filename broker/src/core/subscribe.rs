@@ -127,8 +127,10 @@ impl Core {
         uncounted: ReasonCode,
         out: &mut Vec<Effect>,
     ) -> Result<(ReasonCode, Option<u64>), Ending> {
-        let client =
-            self.clients.active(key).ok_or(Ending::with(ReasonCode::UNSPECIFIED_ERROR, "the client is gone"))?;
+        let client = self
+            .clients
+            .active(key)
+            .ok_or(Ending::with(ReasonCode::UNSPECIFIED_ERROR, "the client has disconnected"))?;
         if !client.may_have(wanted)? {
             if client.is_uncounted(&wanted.filter) {
                 let what = match uncounted {

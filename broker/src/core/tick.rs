@@ -55,7 +55,10 @@ impl Core {
         let clients = self.clients.admitted().filter(|(_, it)| of(it.broker));
         let withdrawn: Vec<(ConnKey, Ending)> = clients
             .filter_map(|(key, admitted)| {
-                Some((key, Ending::with(view.admits(admitted).err()?, "the token or its broker is not valid any more")))
+                Some((
+                    key,
+                    Ending::with(view.admits(admitted).err()?, "the credential or its broker is no longer valid"),
+                ))
             })
             .collect();
         self.end_all(withdrawn, out);

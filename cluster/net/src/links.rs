@@ -77,13 +77,13 @@ fn turned(channels: &TlsPeerChannels, dialer: &Dialer, peer: NodeId, turn: Turn)
     match turn {
         Turn::Relayed(relay) => {
             dialer.stats.broken.fetch_add(1, Ordering::Relaxed);
-            tracing::warn!(%peer, %relay, "the link to node {} is broken; connections to it go through node {}", named(peer), named(relay));
+            tracing::warn!(%peer, %relay, "the network path to node {} is broken; connections to it go through node {}", named(peer), named(relay));
             channels.disconnect(peer);
             false
         }
         Turn::Direct(relay) => {
             dialer.stats.healed.fetch_add(1, Ordering::Relaxed);
-            tracing::info!(%peer, %relay, "the link to node {} works again; connections to it are direct", named(peer));
+            tracing::info!(%peer, %relay, "the network path to node {} works again; connections to it are direct", named(peer));
             channels.renew(peer);
             true
         }

@@ -237,7 +237,7 @@ impl Dispatcher {
         let end = async move {
             tokio::select! {
                 () = cut => {}
-                () = removed => tracing::info!(node = %peer.0, "ending a connection of a removed node"),
+                () = removed => tracing::info!(node = %peer.0, "closing a connection of a removed node"),
             }
         };
         Accepted::new(stream, Box::pin(end), peer)

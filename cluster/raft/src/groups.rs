@@ -161,7 +161,7 @@ impl Groups {
         let (threads, mut starting) = (inner.peers.threads(id), JoinSet::new());
         starting.spawn_on(start, threads);
         let Some(Ok(started)) = starting.join_next().await else {
-            return Err(StartError::Replica { group: id, why: "its threads have ended".to_owned() });
+            return Err(StartError::Replica { group: id, why: "its threads have exited".to_owned() });
         };
         let replica = started?;
         threads.spawn(replica.clone().watch());

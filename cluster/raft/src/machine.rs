@@ -49,7 +49,7 @@ pub(crate) struct Signals {
 
 impl Signals {
     fn stop(&self, group: GroupId, why: String) -> io::Error {
-        tracing::error!(%group, why, "this replica stops; the others go on");
+        tracing::error!(%group, why, "this replica stops; the others continue");
         let error = io::Error::new(io::ErrorKind::InvalidData, why.clone());
         self.stopped.lock().get_or_insert(why);
         self.role_changed.notify_waiters();
@@ -272,7 +272,7 @@ impl RaftSnapshotBuilder<Types> for Builder {
         if let Err(error) = save(self.file.clone(), self.meta.clone(), state.clone()).await {
             // Nothing depends on it but the room that the log takes. openraft would end the replica.
             let file = self.file.path().display();
-            tracing::error!(%file, %error, retry_after = ?BUILD_PAUSE, "no snapshot was saved; the log goes on growing");
+            tracing::error!(%file, %error, retry_after = ?BUILD_PAUSE, "no snapshot was saved; the log keeps growing");
             tokio::time::sleep(BUILD_PAUSE).await;
             self.signals.snapshot_due.notify_one();
             // These empty metadata are not newer than the current snapshot, so openraft ignores the result.

@@ -303,7 +303,7 @@ impl Replica {
     pub(crate) async fn shutdown(&self) {
         self.signals.is_shut_down.store(true, Ordering::Release);
         if let Err(error) = self.raft.shutdown().await {
-            tracing::warn!(group = %self.group, %error, "the raft core did not end cleanly");
+            tracing::warn!(group = %self.group, %error, "the raft core did not stop cleanly");
         }
     }
 }

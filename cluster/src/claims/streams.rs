@@ -282,7 +282,7 @@ impl ShardStream {
         let now = self.context.clock.now();
         let answers = self.state.lock().batch_ended(now, round, numbers, outcomes);
         if let Some((_, Err(why))) = answers.first() {
-            error!(group = %self.group, %why, "a Raft group of sessions takes no requests of this node");
+            error!(group = %self.group, %why, "a session shard accepts no requests from this node");
         }
         answers.into_iter().for_each(|(waiter, answer)| waiter(answer));
     }

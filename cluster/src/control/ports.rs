@@ -164,7 +164,7 @@ pub enum ControlError {
     #[error("the node cannot be reached")]
     Unreachable,
     /// The other node refused, or its answer was malformed.
-    #[error("the node answered: {0}")]
+    #[error("the node responded: {0}")]
     Status(String),
 }
 

@@ -209,7 +209,7 @@ async fn through(inner: &Arc<Inner>, sender: &Arc<Sender>, gateway: NodeId) -> R
         let reply = tokio::select! {
             biased;
             reply = replies.try_next() => reply?.ok_or_else(ended)?,
-            () = sender.overdue(patience) => return Err(Status::deadline_exceeded("no answer")),
+            () = sender.overdue(patience) => return Err(Status::deadline_exceeded("no response")),
         };
         sender.progress(port, |outbox| outbox.on_reply(wire::parse_reply(&reply)))?;
     }

@@ -309,7 +309,7 @@ impl Inner {
         match why.code() {
             // Another process has the address, or one that has stopped. Look up the address again, and reconnect.
             Code::FailedPrecondition => {
-                tracing::debug!(%peer, ?purpose, "another incarnation answers");
+                tracing::debug!(%peer, ?purpose, "another incarnation responds");
                 self.peers.reset(peer.node, purpose);
             }
             Code::PermissionDenied | Code::Unimplemented | Code::InvalidArgument => {
@@ -317,7 +317,7 @@ impl Inner {
                 self.peers.reset(peer.node, purpose);
             }
             Code::DeadlineExceeded => {
-                tracing::debug!(%peer, ?purpose, "a peer does not answer");
+                tracing::debug!(%peer, ?purpose, "a peer does not respond");
                 self.peers.reset(peer.node, purpose);
             }
             _ => tracing::debug!(%peer, ?purpose, error = %why, "the stream to a peer is interrupted"),
@@ -333,10 +333,10 @@ pub(super) struct Ended {
 
 /// The error if a stream ends without one.
 pub(super) fn ended() -> Status {
-    Status::unavailable("the peer ended the stream")
+    Status::unavailable("the peer closed the stream")
 }
 
 /// Limits the wait for a peer's first answer.
 pub(super) async fn answer<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
-    tokio::time::timeout(ANSWER_TIMEOUT, call).await.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer")))
+    tokio::time::timeout(ANSWER_TIMEOUT, call).await.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response")))
 }

@@ -206,7 +206,7 @@ async fn copy(inner: &Inner, retained: &Retained, peer: Incarnation) -> Result<C
                     Meeting::Copy => {}
                     Meeting::Later => return Err(Status::unavailable("the peer has not caught up yet")),
                     Meeting::Afresh => {
-                        tracing::warn!("this node was away for long; it copies all retained messages again");
+                        tracing::warn!("this node was offline for a long time; it copies all retained messages again");
                         retained.again.notify_waiters();
                         return Err(Status::unavailable("all retained messages are copied again"));
                     }
@@ -254,7 +254,7 @@ async fn within<T>(
 ) -> Result<T, Status> {
     match tokio::time::timeout(limit, call).await {
         Ok(reply) => reply.map(tonic::Response::into_inner),
-        Err(_) => Err(Status::deadline_exceeded("no answer")),
+        Err(_) => Err(Status::deadline_exceeded("no response")),
     }
 }
 

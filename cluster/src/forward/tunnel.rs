@@ -85,7 +85,7 @@ impl Tunnels {
         let (mut task, inner, its_calls) = (JoinSet::new(), inner.clone(), calls.clone());
         task.spawn(async move {
             let result = hold(&inner, gateway, leaving, &its_calls).await;
-            tracing::debug!(%gateway, ?result, "the tunnel to another region has ended");
+            tracing::debug!(%gateway, ?result, "the tunnel to another region has closed");
             its_calls.lock().take();
         });
         let tunnel = Arc::new(Tunnel { frames, calls, _task: task });

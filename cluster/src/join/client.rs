@@ -70,7 +70,7 @@ pub async fn join(
     let reply = loop {
         match ask(net, &clock, at, token.ca, request.clone()).await {
             Err(JoinError::Unavailable(why)) if tries < TRIES => {
-                tracing::warn!(at, why, "the cluster cannot answer now, trying again");
+                tracing::warn!(at, why, "the cluster is unavailable, trying again");
                 tries += 1;
                 tokio::time::sleep(PAUSE).await;
             }

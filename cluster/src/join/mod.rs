@@ -143,7 +143,7 @@ pub enum JoinError {
         at: String,
     },
     /// The other side does not know this version of the protocol.
-    #[error("{at} is not a Rookery node, or runs a version that does not fit: {why}")]
+    #[error("{at} is not a Rookery node, or runs an incompatible version: {why}")]
     Version {
         /// `host:port`.
         at: String,

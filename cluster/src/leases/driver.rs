@@ -196,7 +196,7 @@ impl Lease {
         if let Some(incarnation) = self.stop_holding()
             && let Err(why) = self.0.meta.expire(incarnation, None).await
         {
-            warn!(%incarnation, %why, "this node's lease could not be ended; it runs out by itself");
+            warn!(%incarnation, %why, "this node's lease could not be released; it will expire");
         }
     }
 

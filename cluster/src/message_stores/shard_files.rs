@@ -138,7 +138,7 @@ impl ShardFiles {
 
     fn logged<T>(&self, result: io::Result<T>) -> Option<T> {
         let group = self.group;
-        let log = |error: &io::Error| tracing::error!(%group, %error, "cannot look after the files of queued messages; check the disk");
+        let log = |error: &io::Error| tracing::error!(%group, %error, "cannot maintain the files of queued messages; check the disk");
         result.inspect_err(log).ok()
     }
 
@@ -279,7 +279,7 @@ impl SnapshotFiles for ShardFiles {
             if snapshot.is_none() {
                 self.store.snapshot_due.notify_one();
             }
-            Err(io::Error::other("the leader has finished messages of this snapshot; a later one is needed"))
+            Err(io::Error::other("the leader has already deleted messages of this snapshot; a later one is needed"))
         })
     }
 

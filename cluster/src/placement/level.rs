@@ -12,9 +12,9 @@ pub(super) async fn raise(consensus: &SharedConsensus, metadata: &Metadata, view
     }
     let Some(to) = next(view) else { return };
     match metadata.propose(CommandBody::RaiseLevel { to }).await {
-        Ok((_, Outcome::Refused(why))) => warn!(level = %to, %why, "the cluster's level was not raised"),
+        Ok((_, Outcome::Refused(why))) => warn!(level = %to, %why, "the cluster version was not raised"),
         Ok(_) => info!(level = %to, "every node supports this level; nodes of an earlier version cannot join any more"),
-        Err(why) => warn!(level = %to, %why, "the cluster's level was not raised"),
+        Err(why) => warn!(level = %to, %why, "the cluster version was not raised"),
     }
 }
 

@@ -176,7 +176,7 @@ impl Files {
         }
         if intact < bytes.len() {
             let (segment, bytes) = (id, bytes.len() - intact);
-            tracing::info!(%segment, bytes, "a crash has interrupted a write to the log of an ingest; its rest is cut off");
+            tracing::info!(%segment, bytes, "a crash has interrupted a write to the log of an ingest; the incomplete write is truncated");
             file.set_len(intact as u64)?;
         }
         file.sync_data().map(|()| intact as u64)

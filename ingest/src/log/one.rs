@@ -269,7 +269,7 @@ impl Log {
         let why = if free < RESERVED_BYTES + bytes {
             format!("the last {} MiB of the disk are not for ingests", RESERVED_BYTES >> 20)
         } else if free - RESERVED_BYTES - bytes < quotas.must_leave(&self.namespace) {
-            "the rest of the disk is kept for the ingests of other namespaces".to_owned()
+            "the rest of the disk is reserved for the ingests of other namespaces".to_owned()
         } else if quotas.is_overfull(&self.namespace) {
             "the ingests of the namespace or its account have too much on the disk".to_owned()
         } else {

@@ -101,7 +101,7 @@ pub(super) async fn run(log: &Log) -> Infallible {
 async fn once(shared: Arc<Shared>, record: Arc<Ingest>) -> Result<(), String> {
     let (parts, node) = (&shared.parts, shared.parts.node.clone());
     let turn = shared.quotas.trials.try_take(node.namespace(&record), 1);
-    let _turn = turn.map_err(|_| "this node is trying too many destinations at once")?;
+    let _turn = turn.map_err(|_| "this node is testing too many destinations at once")?;
     // Where the segments go, because the credentials may be good for that prefix only.
     let folder = folder_of_node(parts, &record, parts.incarnation.node);
     let key = match record.settings.destination {

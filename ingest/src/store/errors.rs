@@ -35,7 +35,7 @@ fn advice(code: &str) -> &'static str {
         "NoSuchBucket" => "the bucket does not exist; create it, or check its name and the endpoint",
         "InvalidAccessKeyId" => "the store does not know the access key",
         "SignatureDoesNotMatch" => "the secret of the access key is wrong",
-        "AccessDenied" => "the credentials lack a right for this bucket and prefix",
+        "AccessDenied" => "the credentials lack a permission for this bucket and prefix",
         "ExpiredToken" | "InvalidToken" => "the session token is wrong or has expired",
         "RequestTimeTooSkewed" => "the clocks of this node and of the store differ too much",
         "AuthorizationHeaderMalformed" | "InvalidRegion" => WRONG_REGION,

@@ -85,7 +85,7 @@ pub async fn upload(
     let unfinished = abort(client, path, unfinished).await;
     if uploaded.is_ok() && !unfinished.is_empty() {
         tracing::warn!(
-            "a store does not abort unfinished uploads of an ingest, and keeps their parts; give the credentials the right s3:AbortMultipartUpload"
+            "a store does not abort unfinished uploads of an ingest, and keeps their parts; give the credentials the permission s3:AbortMultipartUpload"
         );
     }
     note.write(if uploaded.is_ok() { &[] } else { &unfinished }).await;

@@ -96,7 +96,7 @@ impl HubsFeature {
         let Some(hubs) = self.get() else { return };
         let counted =
             |counter, label| hubs.counted(counter).into_iter().map(move |(of, n)| ([(label, of.to_owned())], n));
-        page.gauge("rookery_hub_connections", "Connections of hubs, and their sessions that wait.", hubs.connections());
+        page.gauge("rookery_hub_connections", "Connections of hubs, and their offline sessions.", hubs.connections());
         page.counters(
             "rookery_hub_refused_total",
             "Connections to hubs that were refused, by reason.",
@@ -104,17 +104,17 @@ impl HubsFeature {
         );
         page.counters(
             "rookery_hub_ended_total",
-            "Connections of hubs that have ended, by cause.",
+            "Closed connections of hubs, by cause.",
             counted(Counter::Ended, "cause"),
         );
         page.counters(
             "rookery_hub_requests_total",
-            "Requests to the REST API of hubs, by how they ended.",
+            "Requests to the REST API of hubs, by outcome.",
             counted(Counter::Requests, "outcome"),
         );
         page.counters(
             "rookery_hub_events_total",
-            "Events for the event handlers of hubs, by how they ended.",
+            "Events for the event handlers of hubs, by outcome.",
             counted(Counter::Events, "outcome"),
         );
     }

@@ -160,7 +160,7 @@ impl OwnNote {
     /// Changes a field. A failure is only logged: the task keeps the value in memory, and writes it again at its end.
     pub async fn edit(&self, edit: Edit) {
         if let Err(why) = self.propose(NoteAction::Edit { id: self.id, by: self.by, edits: vec![edit] }).await {
-            tracing::debug!(broker = %self.member.broker, %why, "the note of a hub's connection was not changed");
+            tracing::debug!(broker = %self.member.broker, %why, "the session record of a hub's connection was not updated");
         }
     }
 

@@ -224,7 +224,7 @@ impl Hubs {
     /// Gives the other nodes an order, and does not wait.
     pub(super) fn announce(self: &Arc<Self>, broker: BrokerId, order: Order) {
         let Ok(permit) = self.orders.announcements.try_take(self.state().holder(broker), 1) else {
-            return tracing::warn!(%broker, "other nodes answer too slowly to be told of new sessions of a hub");
+            return tracing::warn!(%broker, "other nodes respond too slowly to be told of new sessions of a hub");
         };
         let hubs = self.clone();
         self.spawn(async move { drop((hubs.elsewhere(broker, &order).await, permit)) });
@@ -327,7 +327,7 @@ impl Hubs {
                 let _ = member.commands.send(Command::Yield(successor.clone(), tell)).await;
                 Report { found: true, session: told.await.ok(), ..Report::default() }
             }
-            Order::WithSearch(..) => Report::failed("an order has two searches"),
+            Order::WithSearch(..) => Report::failed("a command has two searches"),
             Order::SearchShard(shard, search) => Report {
                 shards: Vec::from_iter(self.search_replica(*shard, broker, search).await),
                 ..Report::default()

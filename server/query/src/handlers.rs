@@ -51,7 +51,7 @@ impl Handlers {
     pub(crate) async fn answer<Q: Query>(&self, cell: CellId, query: Q) -> Result<Q::Reply, Status> {
         let handler = self.by_type.get(&TypeId::of::<Q>()).and_then(|it| it.downcast_ref::<Handler<Q>>());
         let handler = handler.ok_or_else(unknown)?;
-        handler(cell, query).await.ok_or_else(|| Status::unavailable("this node cannot answer now"))
+        handler(cell, query).await.ok_or_else(|| Status::unavailable("this node cannot respond now"))
     }
 
     /// Answers an encoded [`Numbered`] query.

@@ -23,14 +23,18 @@ pub fn end_on_panic() {
         let backtrace = backtrace.map(|it| it.to_string());
         if panics::is_catching() {
             CAUGHT.fetch_add(1, Ordering::Relaxed);
-            return tracing::error!(why, backtrace, "this node panicked at {at}, and goes on; please report this");
+            return tracing::error!(why, backtrace, "this node panicked at {at}, and continues; please report this");
         }
         // Without that thread, the process ends below.
         let _ = std::thread::Builder::new().spawn(|| {
             std::thread::sleep(END_WITHIN);
             std::process::abort()
         });
-        tracing::error!(why, backtrace, "this node panicked at {at}, and ends; start it again, and please report this");
+        tracing::error!(
+            why,
+            backtrace,
+            "this node panicked at {at}, and exits; start it again, and please report this"
+        );
         abort()
     }));
 }
@@ -42,7 +46,7 @@ pub fn abort() -> ! {
 }
 
 pub(super) fn metrics(page: &mut Page) {
-    page.counter("rookery_panics_total", "Panics after which this node went on.", CAUGHT.load(Ordering::Relaxed));
+    page.counter("rookery_panics_total", "Panics that this node survived.", CAUGHT.load(Ordering::Relaxed));
 }
 
 #[cfg(test)]
@@ -73,7 +77,7 @@ mod tests {
         let ended = child.args(["--exact", test]).env(CHILD, "").env("RUST_BACKTRACE", "0").output().unwrap();
         let log = String::from_utf8_lossy(&ended.stderr);
         let said = |words: [&str; 2]| log.lines().any(|line| words.iter().all(|word| line.contains(word)));
-        assert!(said(["and goes on", "first"]) && said(["and ends", "second"]), "{log}");
+        assert!(said(["and continues", "first"]) && said(["and exits", "second"]), "{log}");
         assert_eq!(ended.status.code(), None, "it was aborted");
     }
 }

@@ -125,7 +125,7 @@ async fn minio_needs_only_the_documented_rights_and_keeps_nothing_of_a_trial() {
     status(&cluster, "in", is_delivered).await;
 
     for (change, warning) in [
-        ("--destination s3://lake/elsewhere", "lack a right"),
+        ("--destination s3://lake/elsewhere", "lack a permission"),
         ("--s3-access-key-id nobody", "does not know the access key"),
         ("--s3-access-key-id test", "the secret of the access key is wrong"),
     ] {

@@ -25,7 +25,7 @@ async fn a_dead_node_is_logged_when_it_goes_and_when_it_is_back() {
     let started = [lines(&cluster, 1).len(), lines(&cluster, 2).len()];
     cluster.kill(3).await.expect("dies");
     // Until then, the others have tried many times to reach the dead node.
-    logged(&cluster, &[1, 2], "the lease of node node-3 ran out").await;
+    logged(&cluster, &[1, 2], "the lease of node node-3 expired").await;
     for (node, before) in [1, 2].into_iter().zip(started) {
         let new = &lines(&cluster, node)[before..];
         let about = |words: &str| new.iter().filter(|line| line.contains(words)).count();

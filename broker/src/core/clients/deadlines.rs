@@ -96,20 +96,18 @@ fn overdue(conn: &Conn, now: Moment, wall: UnixMillis, serving: bool) -> Option<
             // If the client has sent more, the end of its socket cannot be seen. It may have given up long ago.
             let limit = if conn.unread.is_empty() { CLAIM_TIMEOUT_IN_STORM } else { CLAIM_TIMEOUT };
             let late = now.since(claiming.since) >= limit + CLAIM_GRACE;
-            return late.then_some(Ending::with(ReasonCode::SERVER_UNAVAILABLE, "the cluster did not answer in time"));
+            return late.then_some(Ending::with(ReasonCode::SERVER_UNAVAILABLE, "the cluster did not respond in time"));
         }
         Phase::Resuming(resuming) => {
             let late = now.since(resuming.since) >= CLAIM_TIMEOUT + CLAIM_GRACE;
-            return late.then_some(Ending::with(
-                ReasonCode::SERVER_UNAVAILABLE,
-                "the session could not be fetched from another node in time",
-            ));
+            return late
+                .then_some(Ending::with(ReasonCode::SERVER_UNAVAILABLE, "the session could not be resumed in time"));
         }
         Phase::Closing => return None,
         Phase::Active(client) => client,
     };
     if client.admitted().expires.is_some_and(|at| at <= wall) {
-        return Some(Ending::with(ReasonCode::NOT_AUTHORIZED, "the token expired"));
+        return Some(Ending::with(ReasonCode::NOT_AUTHORIZED, "the credential has expired"));
     }
     // While nothing is read from a client, its pings may be waiting in the socket.
     if conn.wants_read(serving) && client.session().silent_too_long(now) {

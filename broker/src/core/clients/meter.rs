@@ -99,7 +99,7 @@ impl Client {
         if parsed.share.is_some() && !self.admitted.settings.shared() {
             return Err(Ending::with(
                 ReasonCode::SHARED_SUBSCRIPTIONS_NOT_SUPPORTED,
-                "this broker has no shared subscriptions",
+                "shared subscriptions are disabled on this broker",
             ));
         }
         if self.durable().is_some() && wanted.filter.len() > MAX_KEPT_FILTER_BYTES {

@@ -73,7 +73,10 @@ pub(super) fn names(connect: &Connect, client_id: &str, settings: &Settings) -> 
         ));
     }
     if settings.user_name.is_client_id && !user_name.is_empty() && user_name != client_id {
-        return Err(Ending::with(ReasonCode::BAD_CREDENTIALS, "this broker wants the client ID as user name, or none"));
+        return Err(Ending::with(
+            ReasonCode::BAD_CREDENTIALS,
+            "the user name must be the client ID or absent on this broker",
+        ));
     }
     Ok(())
 }
@@ -82,7 +85,7 @@ pub(super) fn names(connect: &Connect, client_id: &str, settings: &Settings) -> 
 ///
 /// # Errors
 /// 0x9B: its QoS is not available. 0x9A: retained messages are not available. 0x90: the topic is too long, too deep or
-/// not a topic name. 0x87: the token does not allow the topic.
+/// not a topic name. 0x87: the ACL does not allow the topic.
 pub(super) fn will(will: &Will, client: &str, settings: &Settings, acl: &Acl) -> Result<(), Ending> {
     if settings.wills == WillPolicy::Ignore {
         return Ok(());
@@ -93,7 +96,7 @@ pub(super) fn will(will: &Will, client: &str, settings: &Settings, acl: &Acl) ->
     if will.retain && !settings.retain() {
         return Err(Ending::with(
             ReasonCode::RETAIN_NOT_SUPPORTED,
-            "retained will, but this broker keeps no retained messages",
+            "retained will, but retained messages are disabled on this broker",
         ));
     }
     if validate_topic(&will.topic).is_err() {
@@ -103,7 +106,7 @@ pub(super) fn will(will: &Will, client: &str, settings: &Settings, acl: &Acl) ->
     if acl.drops() || has_will_right(will, client, acl) {
         return Ok(());
     }
-    Err(Ending::with(ReasonCode::NOT_AUTHORIZED, "the token does not allow the topic of the will"))
+    Err(Ending::with(ReasonCode::NOT_AUTHORIZED, "the ACL does not allow the topic of the will"))
 }
 
 /// Whether the client has the right to publish this will.
@@ -129,7 +132,7 @@ pub fn publish(publish: &PublishRef<'_>, settings: &Settings) -> Result<(), Endi
     if publish.retain && !settings.retain() {
         return Err(Ending::with(
             ReasonCode::RETAIN_NOT_SUPPORTED,
-            "retained publish, but this broker keeps no retained messages",
+            "retained publish, but retained messages are disabled on this broker",
         ));
     }
     Ok(())
@@ -160,12 +163,12 @@ pub fn topic_of_broker(name: &str, settings: &Settings) -> Result<(), Ending> {
 /// Checks the topic of a publish, which must be a valid topic name. Allocates nothing.
 ///
 /// # Errors
-/// 0x90: it is too long or too deep. 0x87: the broker or the token does not allow it.
+/// 0x90: it is too long or too deep. 0x87: the broker or the ACL does not allow it.
 #[inline(always)]
 pub fn topic(name: &str, settings: &Settings, acl: &Acl) -> Result<(), Ending> {
     topic_of_broker(name, settings)?;
     if !acl.may_publish(name) {
-        return Err(Ending::with(ReasonCode::NOT_AUTHORIZED, "the token does not allow publishing to this topic"));
+        return Err(Ending::with(ReasonCode::NOT_AUTHORIZED, "the ACL does not allow publishing to this topic"));
     }
     Ok(())
 }
@@ -179,21 +182,18 @@ pub fn subscribe(subscribe: &Subscribe, settings: &Settings) -> Result<(), Endin
     if subscribe.subscription_id.is_some() && !settings.subscription_ids_available {
         return Err(Ending::with(
             ReasonCode::SUBSCRIPTION_IDS_NOT_SUPPORTED,
-            "subscription identifier, but this broker has none",
+            "subscription identifiers are disabled on this broker",
         ));
     }
     let any = |is: fn(&str) -> bool| subscribe.filters.iter().any(|wanted| is(&wanted.filter));
     if !settings.shared_available && any(|filter| filter.starts_with("$share/")) {
         return Err(Ending::with(
             ReasonCode::SHARED_SUBSCRIPTIONS_NOT_SUPPORTED,
-            "shared subscription, but this broker has none",
+            "shared subscriptions are disabled on this broker",
         ));
     }
     if !settings.wildcard_available && any(|filter| filter.contains(['+', '#'])) {
-        return Err(Ending::with(
-            ReasonCode::TOPIC_NAME_INVALID,
-            "subscription with a wildcard, but this broker allows none",
-        ));
+        return Err(Ending::with(ReasonCode::TOPIC_NAME_INVALID, "wildcard subscriptions are disabled on this broker"));
     }
     Ok(())
 }
@@ -202,7 +202,7 @@ pub fn subscribe(subscribe: &Subscribe, settings: &Settings) -> Result<(), Endin
 ///
 /// # Errors
 /// The reason code for SUBACK. 0x8F: it is too long or too deep, or it names a queue or a place that does not exist.
-/// 0x87: the token does not allow every topic that it matches.
+/// 0x87: the ACL does not allow every topic that it matches.
 pub fn filter(text: &str, parsed: &ParsedFilter<'_>, settings: &Settings, acl: &Acl) -> Result<(), Ending> {
     let begins_nowhere = |(queue, from): (&NamedQueue, Option<&str>)| {
         from.is_some_and(|from| ReplayFrom::parse(from, queue.partitions).is_none())
@@ -213,14 +213,14 @@ pub fn filter(text: &str, parsed: &ParsedFilter<'_>, settings: &Settings, acl: &
         return invalid("filter longer than this broker's limit topic_bytes, or with more slashes than topic_slashes");
     }
     if Partition::parse(text).is_some() || queue.is_some_and(begins_nowhere) {
-        return invalid("the filter names no place in a queue that a client can read");
+        return invalid("the filter names no position in a queue that a client can read");
     }
     match may_subscribe(text, parsed, settings, acl) {
         true => Ok(()),
         false if queue.is_none() && QueueFilter::parse(text).is_some() => {
             invalid("the broker has no queue of this name")
         }
-        false => Err(Ending::with(ReasonCode::NOT_AUTHORIZED, "the token does not allow all topics of this filter")),
+        false => Err(Ending::with(ReasonCode::NOT_AUTHORIZED, "the ACL does not allow all topics of this filter")),
     }
 }
 

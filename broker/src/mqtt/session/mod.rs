@@ -123,7 +123,7 @@ impl Session {
         }
         Err(Ending::with(
             ReasonCode::PACKET_TOO_LARGE,
-            "the answer would exceed your Maximum Packet Size: use fewer filters in one packet",
+            "the response would exceed your Maximum Packet Size: use fewer filters in one packet",
         ))
     }
 

@@ -23,7 +23,7 @@ impl Session {
             Some(Stage::Sent(QoS::ExactlyOnce) | Stage::Reporting(_)) => {
                 Err(contradiction("PUBACK for a QoS 2 publish"))
             }
-            Some(Stage::Releasing) => Err(contradiction("PUBACK in answer to PUBREL")),
+            Some(Stage::Releasing) => Err(contradiction("PUBACK in response to PUBREL")),
             Some(Stage::Sent(_)) => {
                 self.acknowledge(packet_id);
                 self.finished = Some(now);

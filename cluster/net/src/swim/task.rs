@@ -146,7 +146,7 @@ impl Task {
         }
         if self.logged.len() < LOGGED {
             self.logged.insert(from, now);
-            tracing::warn!(%from, "dropped a membership datagram that is not sealed with the cluster's key");
+            tracing::warn!(%from, "dropped a membership datagram that is not encrypted with the cluster's key");
         }
     }
 
@@ -182,7 +182,7 @@ impl Task {
             Output::Answered(node, number) => {
                 self.outside.distances.lock().answered(self.outside.clock.now(), node, number)
             }
-            Output::Rejoined => tracing::info!("the other nodes took this one for down; it has rejoined"),
+            Output::Rejoined => tracing::info!("the other nodes considered this one down; it has rejoined"),
         }
     }
 

@@ -54,7 +54,7 @@ pub(crate) enum CallError {
     #[error("the peer cannot be reached: {0}")]
     NotSent(String),
     /// It left; whether it had an effect is not known.
-    #[error("no answer came: {0}")]
+    #[error("no response: {0}")]
     Lost(String),
     /// The peer took it up and it had no effect.
     #[error("the peer refused: {1}")]

@@ -96,7 +96,7 @@ async fn take_calls(inner: Arc<Inner>, peer: NodeId, mut calls: Streaming<Calls>
         for call in message.calls {
             let id = call.id;
             let Ok(permit) = room.clone().try_acquire_owned() else {
-                let reply = refused(id, ReplyStatus::Refused, "too many calls are being answered");
+                let reply = refused(id, ReplyStatus::Refused, "too many calls are in progress");
                 if answers.send(reply).await.is_err() {
                     return;
                 }

@@ -68,8 +68,8 @@ pub fn cut(text: &str) -> String {
 pub fn readiness(is_connected: bool, qos: u8, waiting: u64) -> String {
     let state = match (is_connected, qos) {
         (true, _) => "connected",
-        (false, 0) => "not connected, so it would miss the message",
-        (false, _) => "not connected; the message would wait",
+        (false, 0) => "offline, so it would miss the message",
+        (false, _) => "offline; the message would be queued",
     };
     format!("QoS {qos}, {state}, {waiting} messages wait for it")
 }

@@ -145,7 +145,9 @@ impl Lease {
             self.0.status.send_modify(|status| status.is_quarantined = is);
             match is {
                 true => {
-                    error!("this node keeps losing contact; the others go on without it until its links are steady")
+                    error!(
+                        "this node keeps losing contact; the others continue without it until its network stops flapping"
+                    )
                 }
                 false => info!("this node may have a lease again"),
             }
@@ -201,7 +203,7 @@ impl Lease {
             (Some(waited), false) => {
                 error!(
                     ?waited,
-                    "the disk hangs; if most nodes can write, the others go on without this one until its disk works"
+                    "the disk hangs; if most nodes can write, the others continue without this one until its disk works"
                 );
             }
             (None, true) => info!("the disk works again"),

@@ -46,7 +46,7 @@ impl Lease {
         let request = Request { incarnation, asked, round, disk_hangs, live, ended, has_left, nodes, flapped };
         let verdict = it.table.lock().answer(it.clock.now(), status.leads.then_some(status.term), request);
         if verdict == Verdict::Quarantined {
-            warn!(%incarnation, "node {} keeps losing contact; it gets no lease until its links are steady", named(incarnation.node));
+            warn!(%incarnation, "node {} keeps losing contact; it gets no lease until its network stops flapping", named(incarnation.node));
         }
         verdict
     }
@@ -115,17 +115,17 @@ impl Lease {
         let keeps = done.is_ok() && self.0.table.lock().took_over(term, leads);
         self.0.took_over.send_replace(term);
         if keeps {
-            info!(term, "this node now keeps the leases of all nodes");
+            info!(term, "this node now grants the leases of all nodes");
         }
         keeps
     }
 
     async fn end_incarnations(&self, term: u64, incarnations: Vec<Incarnation>) {
         let ends = incarnations.into_iter().map(|incarnation| async move {
-            warn!(%incarnation, "the lease of node {} ran out; its clients are free to connect elsewhere", named(incarnation.node));
+            warn!(%incarnation, "the lease of node {} expired; its clients are free to connect elsewhere", named(incarnation.node));
             match self.0.meta.expire(incarnation, Some(term)).await {
                 Ok(()) => drop(self.0.stats.expiries.fetch_add(1, Ordering::Relaxed)),
-                Err(why) => warn!(%incarnation, "the end of node {}'s lease was not committed: {why}", named(incarnation.node)),
+                Err(why) => warn!(%incarnation, "the expiry of node {}'s lease was not committed: {why}", named(incarnation.node)),
             }
         });
         futures_util::future::join_all(ends).await;

@@ -109,7 +109,7 @@ impl FatalHook {
     }
 
     fn call(&self, why: &str) {
-        tracing::error!(error = why, "the log's disk has failed; the process must end");
+        tracing::error!(error = why, "the log's disk has failed; the process must exit");
         if let Some(hook) = &self.0 {
             hook(why);
         }

@@ -186,7 +186,7 @@ impl Service {
             return Err(ApiError::new(ApiErrorKind::TooMany, message));
         };
         if !wait.is_zero() {
-            tracing::warn!(%address, "somebody sends one wrong API token after another; the answers come slowly now");
+            tracing::warn!(%address, "repeated requests with invalid API tokens; responses to them are now delayed");
             tokio::time::sleep(wait).await;
         }
         Ok(())

@@ -65,7 +65,7 @@ impl Driver {
             arrived = inbox.take() => self.arrived(arrived),
             Some(ended) = self.tasks.join_next() => match ended {
                 Ok(ended) => self.ended(ended),
-                Err(error) => tracing::error!(%error, "a request to a hook broke off; please report this"),
+                Err(error) => tracing::error!(%error, "a request to a hook was aborted; please report this"),
             },
             // A node without hooks does not wake up for this.
             Ok(()) = self.state.changed(), if !self.active.is_empty() => {
@@ -115,7 +115,7 @@ impl Driver {
         active.queue.answered(publishers, outcome.map(health));
         let fails = outcome.map_or(active.fails, |outcome| outcome != Outcome::Answered);
         if std::mem::replace(&mut active.fails, fails) && !fails {
-            tracing::info!(target: ENDED, broker = %hook.host, "the on-publish hook answers again");
+            tracing::info!(target: ENDED, broker = %hook.host, "the on-publish hook responds again");
         }
     }
 

@@ -48,12 +48,12 @@ fn metrics(stats: &HookStats, page: &mut Page) {
     page.gauge("rookery_hook_messages_waiting", "Messages that wait for an on-publish hook.", stats.waiting());
     page.counters(
         "rookery_hook_messages_total",
-        "Messages about which on-publish hooks were to be asked, by what became of them.",
+        "Messages for on-publish hooks, by outcome.",
         stats.messages().map(|(result, n)| ([("result", result.to_owned())], n)),
     );
     page.counters(
         "rookery_hook_requests_total",
-        "Requests to on-publish hooks, by how they ended.",
+        "Requests to on-publish hooks, by outcome.",
         stats.requests().map(|(outcome, n)| ([("outcome", outcome.to_owned())], n)),
     );
     page.histogram(

@@ -54,15 +54,17 @@ impl LinksFeature {
         let mut gauges = |name, help, value: fn(&LinkProgress) -> f64| {
             page.gauges(name, help, running.iter().map(|(labels, progress)| (labels, value(progress))));
         };
-        gauges("rookery_broker_link_connected", "Whether the link is connected to both of its brokers.", |it| {
+        gauges("rookery_broker_link_connected", "Whether the bridge is connected to both of its brokers.", |it| {
             f64::from(u8::from(it.qos.is_some()))
         });
-        gauges("rookery_broker_link_backlog_messages", "Messages that wait for the link in this cluster.", |it| {
+        gauges("rookery_broker_link_backlog_messages", "Messages queued for the bridge in this cluster.", |it| {
             it.backlog as f64
         });
-        gauges("rookery_broker_link_lag_seconds", "About how long the oldest of them has waited.", |it| {
-            it.lag.as_secs_f64()
-        });
+        gauges(
+            "rookery_broker_link_lag_seconds",
+            "Approximate age of the oldest message queued for the bridge.",
+            |it| it.lag.as_secs_f64(),
+        );
         let mut counts = Vec::new();
         for (labels, progress) in &running {
             for (direction, LinkCounts { carried, refused, looped }) in ["out", "in"].into_iter().zip(progress.messages)
@@ -73,7 +75,7 @@ impl LinksFeature {
                 }
             }
         }
-        page.counters("rookery_broker_link_messages_total", "Messages of the link, by what became of them.", counts);
+        page.counters("rookery_broker_link_messages_total", "Messages of the bridge, by outcome.", counts);
     }
 }
 

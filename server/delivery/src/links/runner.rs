@@ -83,7 +83,7 @@ pub async fn run(dialer: Arc<Dialer>, running: Arc<Running>, mut link: Arc<Link>
         && !is_replaced
         && let Err(error) = dialer.end_remote_session(&link).await
     {
-        tracing::warn!(broker = %link.broker, link = %link.name, error, "the session of a deleted link stays at its server until it expires");
+        tracing::warn!(broker = %link.broker, link = %link.name, error, "the session of a deleted bridge stays at its server until it expires");
     }
 }
 
@@ -123,7 +123,7 @@ impl Runner<'_> {
             };
             // The first failure is usual when a node has stopped.
             if failures > 1 {
-                tracing::warn!(broker = %self.link.broker, link = %self.link.name, error, "a link is down; it tries again");
+                tracing::warn!(broker = %self.link.broker, link = %self.link.name, error, "a bridge is down; reconnecting");
             }
             sleep(pause).await;
         }
@@ -168,7 +168,7 @@ impl Runner<'_> {
         if !opened.had_session && history.dequeued[side as usize] > 0 {
             let error =
                 self.note_error(&format!("{} has lost the bridge's session, and the messages in it", side.name()));
-            tracing::warn!(broker = %self.link.broker, link = %self.link.name, error, "a link may have missed messages");
+            tracing::warn!(broker = %self.link.broker, link = %self.link.name, error, "a bridge may have missed messages");
         }
         Ok(opened)
     }
@@ -190,13 +190,13 @@ impl Runner<'_> {
     fn show(&self, splice: &mut Splice<'_>, has_worked: bool) {
         let (broker, link) = (self.link.broker, &self.link.name);
         if let Some(error) = splice.history.refusal.take().map(|error| self.note_error(&error)) {
-            tracing::warn!(%broker, %link, error, "a link has dropped a message");
+            tracing::warn!(%broker, %link, error, "a bridge has dropped a message");
         }
         let Status { progress, dequeued } = &mut *self.status.lock();
         (progress.qos, progress.messages) = (splice.qos().map(|qos| qos as u8), splice.history.counts);
         *dequeued = splice.history.dequeued;
         if has_worked && std::mem::take(&mut progress.failures) > 1 {
-            tracing::info!(target: ENDED, %broker, %link, "a link works again");
+            tracing::info!(target: ENDED, %broker, %link, "a bridge is connected again");
         }
     }
 

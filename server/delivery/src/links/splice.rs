@@ -235,7 +235,7 @@ impl<'a> Splice<'a> {
             ReasonCode::PACKET_ID_IN_USE if self.takes_qos_2(source.other()) && qos == QoS::ExactlyOnce => {
                 self.history.counts[source as usize].carried += 1;
             }
-            reason if reason.is_error() => return Err(format!("it takes no message now: {}", why())),
+            reason if reason.is_error() => return Err(format!("it accepts no message now: {}", why())),
             _ => self.history.counts[source as usize].carried += 1,
         }
         self.acknowledge(source, answer.packet_id, qos, out);

@@ -156,7 +156,7 @@ impl<'a> Delivery<'a> {
                 let progress = &mut self.listed.status.lock().progress;
                 progress.delivered_on = Some(wall);
                 if std::mem::take(&mut progress.failures) > 0 {
-                    tracing::info!(target: ENDED, %broker, %subscription, "the URL of a push subscription takes messages again");
+                    tracing::info!(target: ENDED, %broker, %subscription, "the URL of a push subscription accepts messages again");
                 }
                 self.backlog.done(count)
             }

@@ -83,17 +83,19 @@ fn metrics(stats: &PushStats, state: &State, now: Moment, page: &mut Page) {
     gauges("rookery_push_backlog_messages", "Messages of the push subscription that are not delivered yet.", |it| {
         it.backlog as f64
     });
-    gauges("rookery_push_lag_seconds", "How long ago the oldest of them was taken from the session's queue.", |it| {
-        it.lag.as_secs_f64()
-    });
+    gauges(
+        "rookery_push_lag_seconds",
+        "Time since the oldest undelivered message was read from the session's queue.",
+        |it| it.lag.as_secs_f64(),
+    );
     page.counters(
         "rookery_push_messages_total",
-        "Messages of push subscriptions, by what became of them.",
+        "Messages of push subscriptions, by outcome.",
         stats.messages().map(|(result, n)| ([("result", result.to_owned())], n)),
     );
     page.counters(
         "rookery_push_requests_total",
-        "Requests of push subscriptions, by how they ended.",
+        "Requests of push subscriptions, by outcome.",
         stats.requests().map(|(outcome, n)| ([("outcome", outcome.to_owned())], n)),
     );
 }

@@ -75,7 +75,7 @@ pub async fn run(parts: Parts, threads: LazyHandle) {
                 return;
             },
             Some(ended) = tasks.join_next() => if let Err(error) = ended {
-                tracing::error!(%error, "a push subscription broke off; restart this node, and please report this");
+                tracing::error!(%error, "a push subscription was aborted; restart this node, and please report this");
             },
         }
     }

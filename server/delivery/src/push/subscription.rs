@@ -61,7 +61,7 @@ async fn connect(parts: &Arc<Parts>, push: &Push, listed: &Listed) -> (bool, Str
     match parts.local.resume(&by, &push.filter).await {
         Ok(session) => {
             let why = Delivery::new(parts, push, &by.settings, session, listed).run().await;
-            (true, format!("the connection to its session ended: {why}"))
+            (true, format!("the connection to its session closed: {why}"))
         }
         Err(why) => (false, format!("it cannot subscribe: {why}")),
     }

@@ -174,7 +174,7 @@ pub enum Denied {
     #[error("the client sent no client ID, and its login has none either")]
     NoClientId,
     /// The credential is for a client ID that has the form of a push subscription's or a link's.
-    #[error("the client ID is reserved for push subscriptions and links")]
+    #[error("the client ID is reserved for push subscriptions and bridges")]
     ReservedClientId,
     /// This node's metadata may lack the credential.
     #[error("this node cannot check credentials until it reaches the cluster")]

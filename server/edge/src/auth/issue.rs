@@ -91,7 +91,7 @@ pub enum IssueError {
     #[error(transparent)]
     Acl(#[from] BadAcl),
     /// The token would not fit into a password.
-    #[error("the token would have {0} bytes; the most is {MAX_ISSUED_BYTES}: name fewer filters")]
+    #[error("the token would have {0} bytes; the maximum is {MAX_ISSUED_BYTES}: name fewer filters")]
     TooLong(usize),
     /// This node does not have the cluster's key encryption key.
     #[error("this node cannot decrypt the broker's signing key: try another node")]

@@ -36,7 +36,7 @@ impl Lost {
             }
             Self::Refused(Refusal::Handshakes) => (Kind::CONNECTIONS, "too many handshakes at once from this address"),
             Self::Refused(Refusal::ProxySource) => (Kind::PROXY, "the address is not in listeners.proxy_from"),
-            Self::Failed(Failure::Timeout) => (Kind::TOO_SLOW, "the handshakes did not end in time"),
+            Self::Failed(Failure::Timeout) => (Kind::TOO_SLOW, "the handshakes timed out"),
             Self::Failed(Failure::Proxy) => (Kind::PROXY, "the connection does not begin with a valid PROXY header"),
             Self::Failed(Failure::Tls) => (Kind::TLS, "the listener has no certificate"),
             Self::Failed(Failure::Alpn) => (Kind::TLS, "the client's ALPN list lacks mqtt, or http/1.1 for WebSocket"),
@@ -65,7 +65,7 @@ fn of_tls(error: &Error) -> (Kind, String) {
         Error::InvalidCertificate(_) => (Kind::CERTIFICATE, "the client's TLS certificate cannot be used"),
         // This is how rustls says that the node has no certificate for the name.
         Error::General(text) if text.contains("no server certificate") => {
-            (Kind::NO_BROKER, "no broker has the TLS server name")
+            (Kind::NO_BROKER, "no broker has the TLS server name (SNI)")
         }
         _ => (Kind::TLS, "the TLS handshake failed"),
     };

@@ -71,7 +71,7 @@ impl Local {
                 Ok(()) => return,
                 Err(_) if failures < END_TRIES => tokio::time::sleep(END_PAUSES.after(failures)).await,
                 Err(error) => {
-                    tracing::warn!(client = %by.client, %error, "this node could not end the session of a deleted push subscription or link; if `rookery client list` shows it, kick it with --session");
+                    tracing::warn!(client = %by.client, %error, "this node could not delete the session of a deleted push subscription or bridge; if `rookery client list` shows it, kick it with --session");
                 }
             }
         }
@@ -125,7 +125,7 @@ impl Durable {
     pub async fn count(&mut self) -> Result<Option<u64>, Refused> {
         let Some(found) = self.local.describe(self.key.clone()).await else { return Ok(None) };
         let seen = found.clients.first().filter(|seen| seen.connection.is_some());
-        let seen = seen.ok_or_else(|| Refused::busy("the node ended the connection to its worker"))?;
+        let seen = seen.ok_or_else(|| Refused::busy("the node closed the connection to its worker"))?;
         Ok(Some(u64::from(seen.queued) + u64::from(seen.unacknowledged)))
     }
 }

@@ -45,7 +45,7 @@ impl Refused {
 
     /// A worker has closed the connection without a reason.
     pub(super) fn closed() -> Self {
-        Self::with(ReasonCode::SERVER_UNAVAILABLE, "the node ended the connection to its worker")
+        Self::with(ReasonCode::SERVER_UNAVAILABLE, "the node closed the connection to its worker")
     }
 
     /// The node serves no clients, or has no room for more.

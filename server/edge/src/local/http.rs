@@ -62,6 +62,6 @@ fn too_many(Exceeded(tier): Exceeded) -> Refused {
         return Refused::busy("the node has no room for more subscribers over HTTP: try another node");
     }
     let most = CONNECTIONS.client;
-    let why = format!("the client has {most} subscriptions and requests over HTTP at this node, and may have no more");
+    let why = format!("the client has {most} subscriptions and requests over HTTP at this node, which is the maximum");
     Refused::with(ReasonCode::QUOTA_EXCEEDED, why)
 }

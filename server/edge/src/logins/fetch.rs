@@ -107,7 +107,7 @@ impl KeySets {
         let keys = match fetch_keys(&self.outbound, url).await {
             Ok(keys) => keys,
             Err(why) => {
-                return tracing::warn!(%broker, %why, "cannot fetch the key set for a broker's logins; the last one stays");
+                return tracing::warn!(%broker, %why, "cannot fetch a broker's JWT key set (JWKS); the last one stays");
             }
         };
         if same_keys(&keys, &rules.keys) {
@@ -118,7 +118,7 @@ impl KeySets {
         match self.metadata.propose(CommandBody::Rules(change)).await {
             Ok((_, Outcome::Refused(why))) => tracing::warn!(%broker, %why, "the new key set of a broker is refused"),
             Ok((index, _)) => {
-                tracing::info!(%broker, keys = count, "the key set for a broker's logins has changed");
+                tracing::info!(%broker, keys = count, "a broker's JWT key set (JWKS) has changed");
                 let _ = self.metadata.wait_applied(index).await;
             }
             Err(error) => tracing::warn!(%broker, %error, "the new key set of a broker is not stored yet"),

@@ -24,9 +24,9 @@ kinds! {
     CONNECTIONS "connections" "Raise the node's setting that the reason names, or spread the clients over more nodes and addresses.";
     PROXY "proxy" "Compare listeners.proxy and listeners.proxy_from with the configuration of the proxy.";
     TLS "tls" "Check the client's port, host name, clock and trusted CA.";
-    TLS_OUTDATED "tls_outdated" "A node needs TLS 1.2 or 1.3 with ECDHE, and AES-GCM or ChaCha20. For an older client, end TLS at a proxy.";
+    TLS_OUTDATED "tls_outdated" "A node needs TLS 1.2 or 1.3 with ECDHE, and AES-GCM or ChaCha20. For an older client, terminate TLS at a proxy.";
     WEBSOCKET "websocket" "Use the path /mqtt and the subprotocol mqtt, or a port without WebSocket.";
-    TOO_SLOW "too_slow" "Check the client's link, and that it uses the right kind of port.";
+    TOO_SLOW "too_slow" "Check the client's network, and that it uses the right kind of port.";
     VERSION "version" "Set the client to MQTT 5.0, 3.1.1 or 3.1.";
     PROTOCOL "protocol" "Check the client's port. If that is right, the client breaks a rule of MQTT and needs an update.";
     NO_BROKER "no_broker" "Use the broker's host name or a credential from `rookery broker issue`, or set listeners.default_broker.";

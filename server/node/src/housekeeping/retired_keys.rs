@@ -74,7 +74,7 @@ async fn store(metadata: &Metadata, due: &[Passed]) {
         let over = keys.iter().filter(|key| key.passed >= key.left).count();
         match metadata.propose(CommandBody::Trust(TrustCommand::Passed { keys: keys.to_vec() })).await {
             Ok((_, Outcome::Refused(why))) => tracing::warn!(%why, "retired signing keys are not removed"),
-            Ok(_) if over > 0 => tracing::info!(keys = over, "removed retired signing keys, whose time is over"),
+            Ok(_) if over > 0 => tracing::info!(keys = over, "removed retired signing keys that have expired"),
             Ok(_) | Err(_) => {}
         }
     }

@@ -57,7 +57,7 @@ impl Authority {
                 RefusedKind::NotFound | RefusedKind::Precondition => JoinRefusal::Token(refused.message),
                 _ => JoinRefusal::Invalid(refused.message),
             }),
-            (_, other) => Err(JoinRefusal::Unavailable(format!("the metadata gave an unexpected answer: {other:?}"))),
+            (_, other) => Err(JoinRefusal::Unavailable(format!("the metadata gave an unexpected response: {other:?}"))),
         }
     }
 

@@ -126,7 +126,7 @@ pub enum NodeError {
     #[error(transparent)]
     Swim(#[from] swim::StartError),
     /// The new cluster could not be set up.
-    #[error("the new cluster is not complete yet; `rookery serve` continues when it starts again: {0}")]
+    #[error("the new cluster is not complete yet; the node continues initializing it at its next start: {0}")]
     Founding(String),
     /// The keys for the secrets in the metadata cannot be read.
     #[error("cluster.sealing_key: {0}")]

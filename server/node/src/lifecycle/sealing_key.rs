@@ -87,7 +87,7 @@ fn printed(program: &str, arguments: &[String]) -> Result<String, String> {
             Err(error) => Err(format!("failed: {error}")),
         }
     };
-    let late = || Err(format!("did not end within {} s", COMMAND_LIMIT.as_secs()));
+    let late = || Err(format!("did not exit within {} s", COMMAND_LIMIT.as_secs()));
     runtime.block_on(async { tokio::time::timeout(COMMAND_LIMIT, run).await.unwrap_or_else(|_| late()) })
 }
 

@@ -112,7 +112,7 @@ impl Folder {
                 folder = %self.data.display(),
                 last_start = here.0,
                 last_start_known = known.0,
-                "this data folder is an older copy; the other nodes send this node the missing data"
+                "this data directory is an older copy; the other nodes send this node the missing data"
             );
             // Some of its retained messages may have been deleted since. The other nodes may have forgotten the
             // deletions, so it copies all messages anew.

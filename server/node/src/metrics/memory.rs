@@ -6,11 +6,7 @@ use rookery_telemetry::Page;
 
 pub fn budgets(budgets: &Budgets, page: &mut Page) {
     let stats = budgets.stats();
-    page.gauge(
-        "rookery_unauthenticated_bytes",
-        "Memory of connections that have shown no credential.",
-        stats.unauthenticated,
-    );
+    page.gauge("rookery_unauthenticated_bytes", "Memory of unauthenticated connections.", stats.unauthenticated);
     page.gauge(
         "rookery_client_bytes",
         "Memory of subscriptions, sessions and connections, of all brokers.",
@@ -24,7 +20,7 @@ pub fn budgets(budgets: &Budgets, page: &mut Page) {
     let refused = [("unauthenticated", stats.evicted), ("client", stats.refused)];
     page.counters(
         "rookery_memory_refused_total",
-        "Connections and requests that were ended because a budget was used up, by the budget.",
+        "Connections and requests closed because a memory budget was exhausted, by budget.",
         refused.map(|(budget, n)| ([("budget", budget.to_owned())], n)),
     );
 }
@@ -37,7 +33,7 @@ pub(super) fn filters(workers: &[(Stats, usize)], page: &mut Page) {
     });
     page.counters(
         "rookery_subscriptions_refused_total",
-        "Subscriptions for which their broker had no room on this node, by reason.",
+        "Subscriptions refused because their broker was at a limit on this node, by reason.",
         refused,
     );
     page.counter(

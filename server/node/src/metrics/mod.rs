@@ -87,7 +87,7 @@ pub fn links(peers: &TlsPeerChannels, (own, state): (NodeId, &State), page: &mut
     );
     page.counters(
         "rookery_link_changes_total",
-        "Times that a direct link to another node broke and was relayed, and times that it worked again.",
+        "Times that the network path to another node broke and was relayed, and times that it worked again.",
         [("broken", &stats.broken), ("healed", &stats.healed)].map(|(to, n)| ([("to", to.to_owned())], count(n))),
     );
     let traffic = stats.traffic.lock().clone().into_iter().flat_map(|(peer, traffic)| {
@@ -153,7 +153,7 @@ fn workers(serving: &ServingStats, page: &mut Page) {
     );
     page.counter(
         "rookery_client_events_total",
-        "Client events that this node published, with repetitions.",
+        "Client events that this node published, including duplicates.",
         sum(|s| s.events_published),
     );
     page.counter(
@@ -163,7 +163,7 @@ fn workers(serving: &ServingStats, page: &mut Page) {
     );
     page.counter(
         "rookery_publishes_redelivered_total",
-        "Publishes of shared subscriptions that went to another member because the first one was gone.",
+        "Publishes of shared subscriptions that went to another member because the first one was offline.",
         sum(|s| s.publishes_redelivered),
     );
     page.counter(
@@ -176,7 +176,7 @@ fn workers(serving: &ServingStats, page: &mut Page) {
     stats.iter().flat_map(|(s, _)| &s.impossible).for_each(|(state, n)| *impossible.entry(state).or_default() += n);
     page.counters(
         "rookery_impossible_states_total",
-        "States that cannot occur, and did.",
+        "Violations of internal invariants.",
         impossible.into_iter().map(|(state, n)| ([("state", state.to_owned())], n)),
     );
     let mut dropped: std::collections::BTreeMap<&str, u64> = DROP_REASONS.iter().map(|why| (why.label(), 0)).collect();
@@ -215,7 +215,7 @@ fn workers(serving: &ServingStats, page: &mut Page) {
     );
     page.counters(
         "rookery_disconnects_total",
-        "Connections ended by the server, by reason code.",
+        "Connections closed by the server, by reason code.",
         sent.into_iter().map(code),
     );
 }
@@ -223,12 +223,12 @@ fn workers(serving: &ServingStats, page: &mut Page) {
 fn buffers(accountant: &Accountant, page: &mut Page) {
     page.gauge(
         "rookery_buffered_bytes",
-        "Bytes of messages that wait on this node, of all brokers.",
+        "Bytes of messages buffered on this node, of all brokers.",
         accountant.total(),
     );
     page.gauges(
         "rookery_broker_buffered_bytes",
-        "Bytes of messages that wait on this node, for each broker with 1 MiB or more.",
+        "Bytes of messages buffered on this node, for each broker with 1 MiB or more.",
         accountant.large().into_iter().map(|(broker, bytes)| ([("broker", broker.to_string())], bytes)),
     );
 }
@@ -284,7 +284,7 @@ fn retained(store: &Store, page: &mut Page) {
     page.gauge("rookery_retained_messages", "Retained messages of all brokers.", totals.messages);
     page.gauge(
         "rookery_retained_tombstones",
-        "Deleted retained messages that this node still remembers, to tell other nodes.",
+        "Tombstones of deleted retained messages on this node.",
         totals.records - totals.messages,
     );
     page.gauge("rookery_retained_bytes", "Bytes of retained messages and their topics.", totals.bytes);

@@ -33,13 +33,19 @@ pub fn metrics(feeds: Option<&Feeds>, state: &State, page: &mut Page) {
     let mut gauges = |name, help, value: fn(&SeenPartition) -> f64| {
         page.gauges(name, help, partitions.iter().map(|(labels, seen)| (labels, value(seen))));
     };
-    gauges("rookery_queue_messages", "Messages of a named queue that no worker has finished.", |it| it.messages as f64);
-    gauges("rookery_queue_bytes", "Bytes of these messages.", |it| it.bytes as f64);
-    gauges("rookery_queue_oldest_age_seconds", "The age of the oldest of them.", |it| it.oldest_age.as_secs_f64());
-    gauges("rookery_queue_workers", "Connected workers of a named queue.", |it| it.workers.into());
-    gauges("rookery_queue_lag_messages", "Messages of a named queue that no worker has now.", |it| it.lag as f64);
+    gauges("rookery_queue_messages", "Messages of a named queue that no consumer has acknowledged.", |it| {
+        it.messages as f64
+    });
+    gauges("rookery_queue_bytes", "Bytes of a named queue's unacknowledged messages.", |it| it.bytes as f64);
+    gauges("rookery_queue_oldest_age_seconds", "Age of a named queue's oldest unacknowledged message.", |it| {
+        it.oldest_age.as_secs_f64()
+    });
+    gauges("rookery_queue_workers", "Connected consumers of a named queue.", |it| it.workers.into());
+    gauges("rookery_queue_lag_messages", "Messages of a named queue that are not dispatched to a consumer.", |it| {
+        it.lag as f64
+    });
     gauges("rookery_queue_replay_lag_messages", "Messages that the slowest replay has yet to get.", |it| {
         it.replay_lag as f64
     });
-    gauges("rookery_queue_kept_bytes", "Bytes that a named queue keeps for replays.", |it| it.kept_bytes as f64);
+    gauges("rookery_queue_kept_bytes", "Bytes that a named queue retains for replays.", |it| it.kept_bytes as f64);
 }

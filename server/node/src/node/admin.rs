@@ -127,7 +127,8 @@ impl ClusterView for Admin {
         }
         if self.lease.status().borrow().is_quarantined {
             return Err(
-                "this node keeps losing contact with the others; it serves again when its links are steady".to_owned()
+                "this node keeps losing contact with the others; it serves again when its network stops flapping"
+                    .to_owned(),
             );
         }
         if !self.lease.may_serve() {

@@ -33,7 +33,7 @@ pub(super) async fn follow(admin: Arc<Admin>) {
         }
         mailboxes(&admin).iter().for_each(|mailbox| mailbox.post(Mail::EndRedirect));
         admin.links.set_remaining(None);
-        tracing::info!("this node takes clients again");
+        tracing::info!("this node accepts clients again");
     }
 }
 

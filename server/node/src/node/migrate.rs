@@ -69,7 +69,7 @@ impl Node {
             let _ = done.send(());
         });
         if timeout(OPEN_WITHIN, is_done).await.is_err() {
-            tracing::warn!("this node admits clients although the shards do not have all its saved sessions yet");
+            tracing::warn!("this node accepts clients although the shards do not have all its saved sessions yet");
         }
     }
 }
@@ -90,7 +90,7 @@ async fn raise_levels(services: &NodeServices) -> Infallible {
             && are_ready(services, &view, to).await
             && let Err(why) = services.metadata.propose(CommandBody::RaiseLevel { to }).await
         {
-            tracing::warn!(level = %to, %why, "the cluster's level was not raised");
+            tracing::warn!(level = %to, %why, "the cluster version was not raised");
         }
         sleep(ASK_AGAIN).await;
     }

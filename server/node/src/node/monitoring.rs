@@ -57,10 +57,10 @@ impl Health for NodeHealth {
         let refusals = cells.cluster().admission.refusals.counts().into_iter();
         page.counters(
             "rookery_refusals_total",
-            "What clients were refused, by the kind of reason. `rookery client refusals` has the latest cases.",
+            "Refusals of clients, by kind of reason. `rookery client refusals` has the latest cases.",
             refusals.map(|(what, kind, count)| ([("what", what.name().to_owned()), ("kind", kind.to_owned())], count)),
         );
-        let proxied = "Connections that this node passes on to the home of their broker.";
+        let proxied = "Connections that this node proxies to the home region of their broker.";
         page.gauge("rookery_proxied_connections", proxied, cells.proxy.connections());
         cell(&cells.cluster(), page);
         if let Some((services, home)) = cells.home().zip(view.home_of_node(self.admin.node)) {
@@ -96,7 +96,7 @@ impl NodeHealth {
         );
         page.gauges(
             "rookery_peer_probes_lost_ratio",
-            "Share of the last probes to another node that got no answer.",
+            "Share of the last probes to another node that got no response.",
             trips.iter().map(|trip| (peer(trip), f64::from(trip.loss) / 100.0)),
         );
     }
@@ -154,11 +154,11 @@ fn cell(services: &NodeServices, page: &mut Page) {
         "Sessions and subscriptions refused because their broker has reached its limit.",
         full.map(|(what, n)| ([("what", what.to_owned())], n)),
     );
-    let inherited = "Connections that continued with the claim of their client's last connection.";
+    let inherited = "Connections that reused the cached claim of their client's last connection.";
     page.counter("rookery_claims_inherited_total", inherited, claims.own.reused);
-    let unreported = "Beginnings and ends of connections that could not be reported for client events.";
+    let unreported = "Connects and disconnects that could not be reported for client events.";
     page.counter("rookery_client_events_unreported_total", unreported, claims.own.reports_dropped);
-    page.counter("rookery_claims_timed_out_total", "Claims that were not answered in time.", claims.own.timed_out);
+    page.counter("rookery_claims_timed_out_total", "Claims on client IDs that timed out.", claims.own.timed_out);
     page.counter(
         "rookery_revocations_stuck_total",
         "Takeovers in which the older connection was not closed in time.",

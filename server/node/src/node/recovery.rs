@@ -45,7 +45,7 @@ pub(super) async fn follow(node: NodeId, metadata: Metadata, groups: Groups) {
 
 async fn recover(group: GroupId, view: &State, metadata: &Metadata, groups: &Groups) {
     if groups.log_end(group).is_some_and(|end| !end.has_majority(|node| view.was_removed(node))) {
-        tracing::warn!(%group, "a group goes on from this node's replica; entries that it lacks are lost");
+        tracing::warn!(%group, "a group continues from this node's replica; entries that it lacks are lost");
         groups.become_only_voter(group).await;
     } else if groups.find_leader(group).await.is_some() {
         propose(metadata, RecoveryStep::Recovered(group)).await;

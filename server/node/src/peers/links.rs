@@ -126,7 +126,7 @@ impl Links {
             let news = self.found.lock().silent.update(self.clock.now(), &missed);
             for peer in news {
                 let at = self.peers.address(peer).unwrap_or_default();
-                tracing::warn!(%peer, "node {} at {at} answers by TCP, but not by UDP; open that port and this node's for UDP too", named(peer));
+                tracing::warn!(%peer, "node {} at {at} responds by TCP, but not by UDP; open that port and this node's for UDP too", named(peer));
             }
         }
     }

@@ -29,7 +29,7 @@ async fn wait_for(data: &Path, pause: Duration, free: impl Fn() -> io::Result<u6
                 folder = %data.display(),
                 free_kib = free >> 10,
                 needed_kib = TO_START >> 10,
-                "the disk is full; no data is lost, and this node starts by itself once the disk of this folder has enough free space"
+                "the disk is full; no data is lost, and this node starts by itself once the disk of this directory has enough free space"
             );
         }
         looks += 1;
@@ -47,9 +47,9 @@ pub fn refused(data: &Path, why: &str) -> ! {
         tracing::error!(why, folder = %data.display(), "the disk is full; this node restarts and waits for free space");
         rookery_telemetry::flush_log();
         let error = start_anew();
-        tracing::error!(%error, "this program could not restart itself");
+        tracing::error!(%error, "this process could not restart itself");
     }
-    tracing::error!(why, "the disk refused a write; this process ends");
+    tracing::error!(why, "the disk refused a write; this process exits");
     rookery_telemetry::abort()
 }
 

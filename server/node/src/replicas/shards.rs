@@ -227,7 +227,7 @@ impl Shards {
 
     async fn start(&self, group: GroupId) {
         if let Err(error) = self.try_start(group).await {
-            tracing::error!(%group, %error, "a replica of a session shard cannot start on this node; the shard goes on with its other replicas");
+            tracing::error!(%group, %error, "a replica of a session shard cannot start on this node; the shard continues with its other replicas");
         }
     }
 
@@ -258,7 +258,7 @@ impl Shards {
         self.heard.lock().insert(group, self.clock.now());
         if without_me && self.groups.has_replica(group) && !self.holds(&self.metadata.view(), group) {
             self.remove(group).await;
-            tracing::info!(%group, "a session shard has moved to other nodes; its replica on this node has ended");
+            tracing::info!(%group, "a session shard has moved to other nodes; its replica on this node has stopped");
         }
     }
 

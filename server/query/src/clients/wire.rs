@@ -71,7 +71,7 @@ pub(super) fn asked_from_wire(asked: Option<Asked>) -> Result<ClientsAsked, Stat
         }
         Some(Asked::Partitions(broker)) => ClientsAsked::Partitions(broker_from_wire(&broker)?),
         Some(Asked::Traffic(asked)) => ClientsAsked::Traffic(
-            postcard::from_bytes(&asked).map_err(|_| Status::invalid_argument("the question is malformed"))?,
+            postcard::from_bytes(&asked).map_err(|_| Status::invalid_argument("the query is malformed"))?,
         ),
         _ => return Err(Status::invalid_argument("the request is of a kind that this version does not know")),
     })

@@ -96,7 +96,7 @@ fn with_topic(mut link: CreateLinkRequest, text: &str) -> Result<CreateLinkReque
         return Err("a bridge's topic needs the form PATTERN DIRECTION QOS, without spaces in the pattern");
     }
     if filter.is_empty() || [&local_prefix, &remote_prefix].iter().any(|it| !it.is_empty() && !it.ends_with('/')) {
-        return Err("a link needs a pattern, and prefixes that end with a slash");
+        return Err("a bridge needs a pattern, and prefixes that end with a slash");
     }
     if [&local_prefix, &remote_prefix].iter().any(|prefix| format!("{prefix}{filter}").starts_with("$SYS")) {
         return Err("a link does not carry topics below $SYS");

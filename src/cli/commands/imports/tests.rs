@@ -50,7 +50,7 @@ fn a_plan_says_what_it_makes_and_what_it_leaves_out() {
         plan.left_out[..3],
         [
             "the topics of user \"bob\", who has no password",
-            "conf, line 9: a link needs a pattern, and prefixes that end with a slash",
+            "conf, line 9: a bridge needs a pattern, and prefixes that end with a slash",
             "conf, line 10: listener: the broker is served on all listeners of the nodes",
         ]
     );

@@ -114,7 +114,7 @@ fn follow(api: &Api, which: &Which, node: &str, id: &str) -> Result<Rebuild, Fai
                 return Err(Failure::unknown(format!("node {node} has restarted during the rebuild")).hint(AGAIN));
             }
             None if SystemClock.now().since(heard) > PATIENCE => {
-                return Err(Failure::unknown(format!("node {node} does not answer")).hint(AGAIN));
+                return Err(Failure::unknown(format!("node {node} does not respond")).hint(AGAIN));
             }
             None => {}
         }

@@ -197,7 +197,7 @@ impl Registry {
                 self.set_phase(by, Phase::Waiting(now + RETRY));
             }
             Err(why @ (ProposeError::TooLarge | ProposeError::Stopped(_))) => {
-                error!(client = %key.client, %why, "a client is refused: the Raft group of its session does not take the request");
+                error!(client = %key.client, %why, "a client is refused: its session shard does not accept the request");
                 return self.refuse(by, ClaimRefusal::Unavailable);
             }
         }
@@ -222,7 +222,7 @@ impl Registry {
         if now < claim.deadline {
             return Vec::from_iter(self.propose_claim(by));
         }
-        debug!(client = %key.client, "a claim was not answered in time");
+        debug!(client = %key.client, "a claim on a client ID timed out");
         let given_up = claim.given_up(key, by);
         self.stats.timed_out += 1;
         let mut actions = self.refuse(by, ClaimRefusal::Unavailable);

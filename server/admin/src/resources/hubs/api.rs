@@ -88,7 +88,7 @@ pub fn register(catalog: &mut Catalog) {
             anonymous: ANONYMOUS,
             keys_from: body("keys_from", Kind::Text, "A hub of the namespace whose keys it gets."),
             session_expiry: body("session_expiry", Kind::Number { min: 0, max: u32::MAX as u64 },
-                "Most seconds for which a kept MQTT session counts as connected. Azure has 30. A week if it is not given."),
+                "Maximum seconds for which a persistent MQTT session counts as connected. Azure has 30. A week if it is not given."),
         });
         /// Describes a hub, without its keys.
         GET NAMESPACE_PATH "/hubs/{hub}", describeHub: describe(HubRequest { namespace: NAMESPACE, hub: HUB });

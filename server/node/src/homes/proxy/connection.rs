@@ -21,7 +21,7 @@ const GOODBYE: Duration = Duration::from_secs(1);
 
 const NO_HOME: Ending = Ending::with(
     ReasonCode::SERVER_UNAVAILABLE,
-    "this node reaches no node of the broker's home that takes the client",
+    "this node reaches no node of the broker's home that accepts the client",
 );
 const BROKEN: Ending = Ending::with(ReasonCode::SERVER_BUSY, "the connection to the broker's home is broken");
 const NO_LEASE: Ending = Ending::with(ReasonCode::USE_ANOTHER_SERVER, "this node has lost its lease");

@@ -64,7 +64,7 @@ fn running_already(nodes: Vec<NodeProgress>, wanted: &Rebuild) -> ApiResult<Opti
     };
     for NodeProgress { node, progress } in nodes {
         let absent =
-            || unavailable(format!("node {node} does not answer, and may have segments: start it or remove it"));
+            || unavailable(format!("node {node} does not respond, and may have segments: start it or remove it"));
         let progress = progress.ok_or_else(absent)?;
         match progress.rebuild.filter(is_running) {
             Some(running) if includes_wanted(&running) => return Ok(Some(running)),
