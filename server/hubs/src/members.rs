@@ -191,7 +191,7 @@ pub(super) struct Membership {
     pub shared: Arc<Member>,
     pub inbox: mpsc::Receiver<Command>,
     /// The node waits for the task as long as this exists.
-    pub stops: watch::Receiver<bool>,
+    _stops: watch::Receiver<bool>,
     hub: Arc<Mutex<OfHub>>,
     pub kept: Kept,
 }
@@ -263,7 +263,7 @@ impl Membership {
         hub.lock().add(member.clone());
         let hold = hubs.parts.budgets.of(Payer::Broker(broker)).hold();
         let kept = Kept { of_hub: hub.lock().kept.clone(), own: 0, hold };
-        Self { hubs: hubs.clone(), shared: member, inbox, stops: hubs.stops.subscribe(), hub, kept }
+        Self { hubs: hubs.clone(), shared: member, inbox, _stops: hubs.stops.subscribe(), hub, kept }
     }
 
     /// Notes that the connection is in a group with this highest QoS, or is not (`None`). Returns whether it was.

@@ -1,6 +1,6 @@
-//! Admits MQTT clients, and runs their tasks. `join` gives them their sessions, and `away` follows their connections.
+//! Admits MQTT clients, and runs their tasks. `join` gives them their sessions, and `end` has their last steps.
 
-mod away;
+mod end;
 mod join;
 
 use std::future::poll_fn;
@@ -26,7 +26,7 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tokio_tungstenite::tungstenite::Message;
 
-use self::away::{Away, Fate};
+use self::end::{Fate, finish};
 use self::join::{Joined, Newcomer};
 use super::Hubs;
 use super::json::is_connection_id;
@@ -204,7 +204,7 @@ async fn admit(hubs: &Arc<Hubs>, arrival: &Arrival, mut connect: Connect) -> Res
     connack.properties.maximum_packet_size = NonZeroU32::new(by.settings.max_packet.saturating_sub(added) as u32);
     connack.properties.user_properties = verdict.mqtt.unwrap_or_default().user_properties();
     let (settings, is_present) = (by.settings, connack.session_present && !is_same_client);
-    let terms = Terms { version, settings, max_packet, expiry, max_publishes, is_present, is_new };
+    let terms = Terms { version, settings, max_packet, max_publishes, is_present, is_new };
     Ok(Admission { link, terms, connack, groups, subscriptions })
 }
 
@@ -238,14 +238,14 @@ async fn start(admission: Admission, socket: Socket, input: BytesMut) -> Box<(Li
     Box::new((link, session))
 }
 
-/// The task of a connection, and then of its session.
+/// The task of a connection.
 async fn run(mut parts: Box<(Link, MqttSession)>) {
-    let ((link, session), mut fate) = (&mut *parts, Fate::Open);
-    let Exit { end, event, expiry, discard } = loop {
+    let ((link, session), mut fate) = (&mut *parts, Fate::Left);
+    let Exit { end, event, discard } = loop {
         let input = match link.next(session.wants()).await {
             Next::Input(input) => input,
             Next::Command(Command::Close(reason, reply)) => {
-                fate = Fate::Closed(Some(reply));
+                fate = Fate::Closed(reply);
                 Input::Close(reason)
             }
             // The worker ends this connection too, and tells the client why.
@@ -268,11 +268,7 @@ async fn run(mut parts: Box<(Link, MqttSession)>) {
     let close = Box::pin(async move { socket.close(end.code, &end.reason).await });
     let rest = Box::pin(async move {
         let (member, events) = Box::pin(link.disconnect()).await;
-        // A stored session waits in its shard, and needs no task.
-        let expiry = if member.claim.is_some() { 0 } else { expiry };
-        Away { member, events, fate: if discard { Fate::Closed(None) } else { fate }, last_event: event }
-            .run(expiry)
-            .await;
+        finish(member, events, if discard { Fate::Left } else { fate }, event).await;
     });
     tokio::join!(close, rest);
 }

@@ -49,7 +49,7 @@ enum Earlier {
     Nothing,
     OtherUser,
     InNote(Profile),
-    /// It began below level 13, and a task has waited for its client.
+    /// It has no note, but a task knows it: a node of 0.2.0 keeps a session from before the queue migration that way.
     InTask(Profile),
 }
 

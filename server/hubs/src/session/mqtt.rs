@@ -37,8 +37,6 @@ pub struct Terms {
     pub settings: Arc<Settings>,
     /// The largest packet that the client takes.
     pub max_packet: usize,
-    /// How long its session outlives the connection, seconds.
-    pub expiry: u32,
     /// Most publishes that may wait for the worker's answer.
     pub max_publishes: usize,
     /// Whether the session may have messages for which the client has no permission.
@@ -53,8 +51,6 @@ pub struct Exit {
     pub end: End,
     /// For the event handler, when the MQTT session ends.
     pub event: Event,
-    /// How long the worker keeps the MQTT session, seconds.
-    pub expiry: u32,
     /// Whether the MQTT session must end now, because it is not in its first groups.
     pub discard: bool,
 }
@@ -161,7 +157,7 @@ impl MqttSession {
         if end.code == code::NORMAL {
             end.reason.clear();
         }
-        Some(Exit { end, event, expiry: self.terms.expiry, discard: self.discard })
+        Some(Exit { end, event, discard: self.discard })
     }
 
     /// Lets the client have its CONNACK once it is in its first groups, or when the connection `ends`.
@@ -304,9 +300,6 @@ impl MqttSession {
                 Ok(())
             }
             Packet::Disconnect(packet) => {
-                if let Some(wanted) = packet.properties.session_expiry.filter(|_| self.terms.expiry > 0) {
-                    self.terms.expiry = self.terms.settings.session_expiry(wanted);
-                }
                 let reason = packet.properties.reason_string.clone().unwrap_or_default();
                 let told = Some((packet.reason.value(), packet.properties.user_properties.clone()));
                 self.last_packet = MqttEnd { by_client: true, packet: told };

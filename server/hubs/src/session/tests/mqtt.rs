@@ -14,7 +14,7 @@ struct Test {
 impl Test {
     fn before_start(version: Version, is_present: bool, is_new: bool) -> Self {
         let (settings, max_packet) = (Arc::default(), usize::MAX);
-        let terms = Terms { version, settings, max_packet, expiry: 60, max_publishes: 2, is_present, is_new };
+        let terms = Terms { version, settings, max_packet, max_publishes: 2, is_present, is_new };
         Self { driver: Driver { version, ..Driver::new() }, session: MqttSession::new(terms, BytesMut::new()) }
     }
 
@@ -79,7 +79,7 @@ fn a_session_without_its_first_groups_is_discarded() {
     let (reason, why) = (ReasonCode::IMPLEMENTATION_SPECIFIC, "the broker has refused a group: quota exceeded");
     assert_eq!(out, [dismissed(reason, why), Out::Do(Effect::Event(Event::connected()))]);
     let event = Event::disconnected(why, Some(&MqttEnd { by_client: false, packet: Some((reason.value(), vec![])) }));
-    assert_eq!(exit, Some(Exit { end: end(code::NORMAL, "broker", ""), event, expiry: 60, discard: true }));
+    assert_eq!(exit, Some(Exit { end: end(code::NORMAL, "broker", ""), event, discard: true }));
 }
 
 #[test]
