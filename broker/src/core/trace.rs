@@ -1,7 +1,6 @@
 //! Records the steps of messages while an administrator traces them. While nobody does, a step costs one comparison.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 
 use rookery_base::clock::Moment;
 use rookery_base::ids::BrokerId;
@@ -135,18 +134,29 @@ impl Core {
         message: &Message<'_>,
         matches: &Matches,
     ) {
-        let (qos, clients, groups) = (message.qos, matches.receivers.len(), matches.groups.len());
-        let mut detail = format!("QoS {}; subscribers: {clients} here", qos as u8);
+        let mut subscribers = Vec::new();
+        if !matches.receivers.is_empty() {
+            subscribers.push(format!("{} here", matches.receivers.len()));
+        }
+        if !matches.named.is_empty() || (!matches.shards.is_empty() && message.qos != QoS::AtMostOnce) {
+            subscribers.push("persistent sessions or queues".to_owned());
+        } else if !matches.shards.is_empty() {
+            subscribers.push("persistent sessions (QoS 0 is not queued)".to_owned());
+        }
         for route in &matches.routes {
-            let _ = match self.routes.holder(*route) {
-                Holder::Worker(worker) => write!(detail, ", some at worker {worker} of this node"),
-                Holder::Peer(node) => write!(detail, ", some at node {node}"),
-                Holder::Store | Holder::Shard(_) | Holder::FullQueues(_) | Holder::Fanout(..) => Ok(()),
-            };
+            match self.routes.holder(*route) {
+                Holder::Worker(worker) => subscribers.push(format!("some at worker {worker} of this node")),
+                Holder::Peer(node) => subscribers.push(format!("some at node {node}")),
+                Holder::Store | Holder::Shard(_) | Holder::FullQueues(_) | Holder::Fanout(..) => {}
+            }
         }
-        if groups > 0 {
-            let _ = write!(detail, "; {groups} shared subscriptions");
+        if !matches.groups.is_empty() {
+            subscribers.push(format!("{} shared subscriptions", matches.groups.len()));
         }
+        if subscribers.is_empty() {
+            subscribers.push("none".to_owned());
+        }
+        let detail = format!("QoS {}; subscribers: {}", message.qos as u8, subscribers.join(", "));
         self.note_step(tenant, client, (message.topic, message.dedup_key.value()), "published", &detail);
     }
 

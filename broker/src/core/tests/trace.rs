@@ -45,6 +45,24 @@ fn a_trace_shows_the_steps_of_matching_messages_until_nobody_asks() {
 }
 
 #[test]
+fn an_offline_session_is_named_among_the_subscribers() {
+    let mut w = World::new();
+    let conn = sessions::subscriber(&mut w, "t");
+    w.run(Input::Closed { conn });
+    let (p, _) = w.connect(Version::V5, "p");
+    let of_publisher = wanted(Some("p"), None);
+    w.core.trace(w.now, &of_publisher);
+    for (topic, packet_id, detail) in [
+        ("t", Some(1), "QoS 1; subscribers: persistent sessions or queues"),
+        ("t", None, "QoS 0; subscribers: persistent sessions (QoS 0 is not queued)"),
+        ("other", Some(2), "QoS 1; subscribers: none"),
+    ] {
+        w.publish(p, topic, packet_id);
+        assert_eq!(w.core.trace(w.now, &of_publisher).steps[0].detail, detail);
+    }
+}
+
+#[test]
 fn it_is_known_who_would_get_a_message() {
     let mut w = World::new();
     w.subscribed("s", "t/#", QoS::AtMostOnce);
