@@ -9,7 +9,7 @@ use tokio::process::Command;
 
 use super::{add_context, fails, said, started};
 use crate::dev::Cluster;
-use crate::harness::{PROGRAM, connect, credentials, free_address, output, start};
+use crate::harness::{PROGRAM, connect, credentials, free_address, output, run, start};
 
 async fn json(cluster: &Cluster, line: &str) -> Value {
     serde_json::from_str(&said(cluster, &format!("{line} --output json")).await).expect("JSON")
@@ -39,6 +39,17 @@ async fn messages_and_traffic_are_seen_with_only_a_context() {
     traffic_is_shown(&cluster, &viewer).await;
     errors_name_their_causes(&cluster).await;
     only_a_terminal_is_asked(&cluster).await;
+}
+
+#[tokio::test]
+async fn the_ca_in_ssl_cert_file_is_trusted() {
+    let cluster = start(1).await;
+    let elsewhere = tempfile::tempdir().unwrap();
+    let mut publish = Command::new(PROGRAM);
+    publish.args(["pub", "a", "b", "--url", "mqtts://localhost", "--connect-to", &cluster.info().node(1).mqtts]);
+    publish.current_dir(&elsewhere).env("ROOKERY_TOKEN", &credentials(&cluster)[0].1);
+    assert!(!run(publish.env_remove("SSL_CERT_FILE")).await.status.success());
+    output(publish.env("SSL_CERT_FILE", &cluster.info().ca)).await;
 }
 
 async fn subscribers_get_properties_and_do_not_end_each_other(cluster: &Cluster) {

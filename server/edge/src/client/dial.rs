@@ -115,18 +115,25 @@ async fn tls(tcp: TcpStream, url: &ServerUrl, config: ClientConfig) -> Result<Pi
     Ok(Box::pin(stream))
 }
 
-/// The path and the content of the system's file with trusted authorities.
+/// The system's trusted CAs and those in the file that `SSL_CERT_FILE` names: the files' names, and their PEM.
 ///
 /// # Errors
-/// There is none, or it cannot be read.
+/// Neither file exists, or one cannot be read.
 pub fn system_authorities() -> Result<(String, Vec<u8>), ClientError> {
     let refuse = |what: &str, problem: String| ClientError::Trust { what: what.to_owned(), problem };
-    let path = SYSTEM_BUNDLES
-        .iter()
-        .find(|path| Path::new(path).exists())
-        .ok_or_else(|| refuse("the system's CAs", "this system has none: name a file with --ca".into()))?;
-    let pem = std::fs::read(path).map_err(|error| refuse(path, error.to_string()))?;
-    Ok(((*path).to_owned(), pem))
+    let system = SYSTEM_BUNDLES.iter().copied().find(|path| Path::new(path).exists());
+    // Other programs share the variable, so a missing file is no error.
+    let named = std::env::var("SSL_CERT_FILE").ok().filter(|path| Path::new(path).is_file());
+    let paths: Vec<&str> = system.into_iter().chain(named.as_deref()).collect();
+    if paths.is_empty() {
+        return Err(refuse("the system's CAs", "this system has none: name a file with --ca".into()));
+    }
+    let mut pem = Vec::new();
+    for path in &paths {
+        pem.extend(std::fs::read(path).map_err(|error| refuse(path, error.to_string()))?);
+        pem.push(b'\n');
+    }
+    Ok((paths.join(" and "), pem))
 }
 
 fn roots(trust: &Trust) -> Result<RootCertStore, ClientError> {
