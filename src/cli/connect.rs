@@ -210,7 +210,7 @@ impl ApiOptions {
         let endpoint = self.endpoint.as_ref().map(|url| url.trim().to_owned()).or(owner.endpoint);
         let endpoint = endpoint.ok_or_else(|| {
             Failure::usage(format!("the node with the data directory {} was never started", data.display()))
-                .hint("start it with `rookery serve`")
+                .hint("start its service, or `rookery serve` if it has none; if it is starting, try again")
         })?;
         let (token, ca) = (Token::Text(owner.token), self.api_ca.clone());
         Ok((Target { endpoints: vec![endpoint], token, ca }, Some(owner.ca_pem)))

@@ -4,6 +4,7 @@ mod backup;
 mod drain;
 mod recover;
 mod remove;
+mod service;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -187,7 +188,7 @@ pub fn run(options: &ApiOptions, command: ClusterCommand) -> Result<(), Failure>
                      gets no vote and serves no clients until the others reach it by TCP.",
                 );
             }
-            output::done(options.output, &format!("joined as node {id}; start it with `rookery serve`"));
+            output::done(options.output, &format!("joined as node {id}; start it with `{}`", start_command(&node)));
             Ok(())
         }
         ClusterCommand::JoinToken { expiration, uses } => {
@@ -268,6 +269,15 @@ fn summed_up(contents: &Contents) -> String {
     )
 }
 
+fn start_command(node: &NodeSettings) -> String {
+    match &node.config {
+        Some(file) if service::runs(file) => service::START.to_owned(),
+        // Quoted, because the path may contain spaces.
+        Some(file) => format!("rookery serve --config '{}'", file.display()),
+        None => "rookery serve".to_owned(),
+    }
+}
+
 fn print_founded(output: Output, node: &NodeSettings, founded: &Founded, at: &str) {
     let expires = rfc3339(founded.join_token_expires);
     match output {
@@ -277,17 +287,17 @@ fn print_founded(output: Output, node: &NodeSettings, founded: &Founded, at: &st
         Output::Table => {
             output::print(&format!("API token (keep it, it is stored nowhere):\n  {}", founded.api_token));
             output::print(&format!("Join token, until {expires}:\n  {}", founded.join_token));
-            // Quoted, because the path may contain spaces.
-            let quoted = |file: &PathBuf| format!(" --config '{}'", file.display());
-            let config = node.config.as_ref().map(quoted).unwrap_or_default();
-            output::print(&format!("Now start this node, with the same configuration:\n  rookery serve{config}"));
+            let start = start_command(node);
+            let is_service = start == service::START;
+            let as_user = if is_service { "runuser -u rookery -- " } else { "" };
+            output::print(&format!("Now start this node, with the same configuration:\n  {start}"));
             output::print("Then let each other machine join, with its own configuration in FILE:");
             // A variable, because other users of the machine can see the arguments of processes.
             output::print(&format!(
-                "  ROOKERY_JOIN_TOKEN={} rookery cluster join {at} --config FILE",
+                "  ROOKERY_JOIN_TOKEN={} {as_user}rookery cluster join {at} --config FILE",
                 founded.join_token
             ));
-            output::print("  rookery serve --config FILE");
+            output::print(&format!("  {}", if is_service { service::START } else { "rookery serve --config FILE" }));
         }
     }
 }
