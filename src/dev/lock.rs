@@ -1,35 +1,31 @@
 //! Allows only one `rookery dev` at a time in a folder.
 
-use std::fs::{File, OpenOptions};
-use std::io::{Read as _, Seek as _, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::{fs, io};
 
-use rustix::fs::{FlockOperation, flock};
-use rustix::io::Errno;
+use rookery_base::disk::{Disk as _, DiskLock, SystemDisk};
 
 use super::{DevError, Layout};
 
 /// Locks the folder until it is dropped or the process ends.
-pub struct Lock(#[expect(dead_code, reason = "open, it keeps the lock")] File);
+pub struct Lock(#[expect(dead_code, reason = "dropping it releases the lock")] Box<dyn DiskLock>);
 
 impl Lock {
     /// Locks the folder.
     ///
     /// # Errors
-    /// Another `rookery dev` has locked it, or the lock file cannot be opened.
+    /// Another `rookery dev` has locked it, or the lock file cannot be opened or locked.
     pub fn take(layout: &Layout) -> Result<Self, DevError> {
         let path = layout.lock_file();
-        let mut options = OpenOptions::new();
-        let opened = options.read(true).write(true).create(true).truncate(false).mode(0o600).open(&path);
-        let mut file = opened.map_err(DevError::io(&path))?;
-        if flock(&file, FlockOperation::NonBlockingLockExclusive) == Err(Errno::WOULDBLOCK) {
-            let mut text = String::new();
-            let pid = file.read_to_string(&mut text).ok().and_then(|_| text.trim().parse().ok());
-            return Err(DevError::Running { path: layout.root().to_owned(), pid });
-        }
+        let lock = match SystemDisk.lock(&path) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                let pid = fs::read_to_string(&path).ok().and_then(|text| text.trim().parse().ok());
+                return Err(DevError::Running { path: layout.root().to_owned(), pid });
+            }
+            locked => locked.map_err(DevError::io(&path))?,
+        };
         // Writing the process ID may fail on a full disk. That must not prevent the start.
-        let _ = file.set_len(0).and_then(|()| file.rewind()).and_then(|()| writeln!(file, "{}", std::process::id()));
-        Ok(Self(file))
+        let _ = fs::write(&path, format!("{}\n", std::process::id()));
+        Ok(Self(lock))
     }
 }
 
