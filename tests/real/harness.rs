@@ -51,6 +51,11 @@ impl DerefMut for Running {
     }
 }
 
+/// The code blocks in `language` on a page of the manual.
+pub fn blocks<'a>(page: &'a str, language: &str) -> Vec<&'a str> {
+    page.split("```").skip(1).step_by(2).filter_map(|block| block.strip_prefix(language)?.strip_prefix('\n')).collect()
+}
+
 /// A new folder for each call.
 pub fn folder() -> PathBuf {
     let number = FOLDERS.fetch_add(1, Ordering::Relaxed);

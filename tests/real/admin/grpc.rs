@@ -5,15 +5,14 @@ use std::os::unix::fs::symlink;
 use tokio::process::Command;
 
 use crate::dev::Cluster;
-use crate::harness::{PROGRAM, output, start, tool};
+use crate::harness::{PROGRAM, blocks, output, start, tool};
 
 const PAGE: &str = include_str!("../../../docs/guides/grpc.md");
 
 /// All code in this language below a heading, with the address of node 1.
 fn code(cluster: &Cluster, heading: &str, language: &str) -> String {
     let section = PAGE.split("\n## ").find(|it| it.starts_with(heading)).expect("the page has it");
-    let blocks = section.split("```").filter_map(|block| block.strip_prefix(language));
-    blocks.collect::<String>().replace("127.0.0.1:7947", &cluster.info().node(1).grpc)
+    blocks(section, language).concat().replace("127.0.0.1:7947", &cluster.info().node(1).grpc)
 }
 
 async fn shell(cluster: &Cluster, script: &str) -> String {

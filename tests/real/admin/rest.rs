@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tokio::process::Command;
 
 use crate::dev::Cluster;
-use crate::harness::{ended, output, start, three};
+use crate::harness::{blocks, ended, output, start, three};
 
 /// The API token that `rookery dev` made.
 pub fn api_token(cluster: &Cluster) -> String {
@@ -67,8 +67,7 @@ async fn each_request_may_go_to_another_node() {
 /// The blocks of a page that have the word `curl`, as one script.
 pub fn examples(page: &str) -> String {
     let text = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(page)).expect("a page of the book");
-    let blocks = text.split("```sh\n").skip(1).filter_map(|rest| rest.split_once("```"));
-    blocks.map(|(block, _)| block).filter(|block| block.contains("curl")).collect()
+    blocks(&text, "sh").into_iter().filter(|block| block.contains("curl")).collect()
 }
 
 #[tokio::test]

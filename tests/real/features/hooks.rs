@@ -7,15 +7,14 @@ use rookery_broker::mqtt::codec::{QoS, ReasonCode};
 use rookery_edge::client::{Client, ClientError, Event, Scheme, message};
 use tokio::process::Command;
 
-use crate::harness::{Running, Talker, connect, credentials, next_message, script, three};
+use crate::harness::{Running, Talker, blocks, connect, credentials, next_message, script, three};
 use crate::mqtt::sessions::will;
 
 /// Puts the programs into `folder`. The page's verifier stands for the package that the Worker imports.
 fn install(folder: &Path) {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/guides/hooks.md");
     let page = fs::read_to_string(page).expect("the page");
-    let programs = page.split("```js\n").skip(1).filter_map(|rest| rest.split("```").next());
-    let [verify, hook] = programs.collect::<Vec<_>>()[..] else { panic!("the page has other programs now") };
+    let [verify, hook] = blocks(&page, "js")[..] else { panic!("the page has other programs now") };
     let package = folder.join("node_modules/@cloudflare/pubsub");
     fs::create_dir_all(&package).expect("a new folder");
     let manifest = r#"{"type": "module", "exports": "./verify.mjs"}"#;

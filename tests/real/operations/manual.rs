@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use tokio::process::Command;
 
 use crate::dev::Cluster;
-use crate::harness::{PROGRAM, Talker, folder, free_address, output, split, three, tool};
+use crate::harness::{PROGRAM, Talker, blocks, folder, free_address, output, split, three, tool};
 
 /// Stand-ins for the programs that need root or a public host name.
 const SYSTEM: &str = r#"
@@ -15,10 +15,6 @@ runuser() { shift 3; "$@"; }
 systemctl() { rookery serve --config etc/rookery.toml > node.log 2>&1 & trap "kill $!; wait" EXIT; }
 certbot() { shift $(($# - 1)); RENEWED_LINEAGE=. "$1"; }
 "#;
-
-fn blocks<'a>(page: &'a str, language: &str) -> Vec<&'a str> {
-    page.split("```").skip(1).step_by(2).filter_map(|block| block.strip_prefix(language)?.strip_prefix('\n')).collect()
-}
 
 /// A directory that looks like a checkout in which `cargo run -- dev` runs.
 fn checkout(cluster: &Cluster) -> PathBuf {
