@@ -19,4 +19,4 @@ pub use hash::Seeded;
 pub use index::{Fingerprints, FingerprintsMut, Index, has_fingerprint};
 pub use named::{MAX_PARTITIONS, NamedQueue, Partition, PartitionTopics, QueueFilter, ReplayFrom};
 pub use share::{Candidate, Choice, Locality, Readiness, ShareStrategy, choose, mix, name_hash, rendezvous};
-pub use variables::{CLIENT_ID_VARIABLE, Claims, VARIABLES, Variables};
+pub use variables::{Claims, VARIABLES, Variables};

@@ -5,8 +5,6 @@ use std::borrow::Cow;
 use super::acl::BadAcl;
 use super::grammar::{ParsedFilter, validate_filter};
 
-/// Stands for the client ID in a filter of an ACL.
-pub const CLIENT_ID_VARIABLE: &str = "${clientid}";
 /// All variables, for messages.
 pub const VARIABLES: &str = "${clientid}, ${username}, ${sub}, ${cert} and ${claim.NAME}";
 
