@@ -14,7 +14,7 @@ use serde::Deserialize;
 
 use crate::machine::abilities::Ability;
 use crate::machine::scratch;
-use crate::nemesis::FAULTS;
+use crate::nemesis::{FAULTS, Fault};
 use crate::options::{Home, Plan, Programs, RunOptions, quoted};
 use crate::recorder::{self, HISTORY, Recorder};
 use crate::report;
@@ -104,18 +104,26 @@ fn target(
     if let Some((_, old)) = &old {
         version = format!("{old}, then {version}");
     }
-    let (has_network, has_disks) = (can(Ability::Network).is_ok(), can(Ability::Disk).is_ok());
+    let has_network = plan.wants_switch() && can(Ability::Network).is_ok();
+    let has_disks = can(Ability::Disk).is_ok();
     let (old_program, mutant) = (old.map(|(path, _)| path), options.mutant.clone());
     Ok((Target::Own { program: path, old_program, mutant, has_network, has_disks }, version))
+}
+
+/// Raises the limit on open files.
+pub fn allow_connections(connections: u64) -> Result<()> {
+    let most = getrlimit(Resource::Nofile).maximum;
+    let needed = connections + OTHER_FILES;
+    ensure!(most.is_none_or(|most| most >= needed), "so many sessions need {needed} open files; raise `ulimit -Hn`");
+    Ok(setrlimit(Resource::Nofile, Rlimit { current: most.or(Some(needed)), maximum: most })?)
 }
 
 pub fn run(options: &RunOptions, judging: &Judging, out: Option<PathBuf>) -> Result<Outcome> {
     let mut can = abilities();
     let plan = options.plan(options.seed.unwrap_or_else(|| rand::random::<u32>().into()), &mut can)?;
     let (target, program) = target(options, &plan, can)?;
-    let (most, needed) = (getrlimit(Resource::Nofile).maximum, plan.all_sessions() + OTHER_FILES);
-    ensure!(most.is_none_or(|most| most >= needed), "so many sessions need {needed} open files; raise `ulimit -Hn`");
-    setrlimit(Resource::Nofile, Rlimit { current: most.or(Some(needed)), maximum: most })?;
+    let overloading = if plan.has(Fault::is_overload) { plan.scale.devices().max(plan.scale.readers()) } else { 0 };
+    allow_connections(plan.all_sessions() + overloading as u64)?;
 
     let folder = new_folder(out, "run")?;
     let words = plan.arguments.iter().map(|word| quoted(word)).chain(judging.strict.then(|| "--strict".to_owned()));
@@ -127,7 +135,7 @@ pub fn run(options: &RunOptions, judging: &Judging, out: Option<PathBuf>) -> Res
         program,
         promises: plan.workloads.iter().filter_map(|it| it.promise()).collect::<BTreeSet<_>>().into_iter().collect(),
         skipped: plan.skipped.clone(),
-        memory_mib: BASE_MIB + plan.all_sessions() * SESSION_KIB / 1024,
+        memory_mib: plan.memory_limit_mib().unwrap_or(BASE_MIB + plan.all_sessions() * SESSION_KIB / 1024),
         home: plan.home_machines(),
         serves_cut_off: plan.home == Some(Home::Serve),
     })));

@@ -10,6 +10,7 @@ mod monitor;
 mod mqtt;
 mod nemesis;
 mod options;
+mod overload;
 mod recorder;
 mod report;
 mod run;
@@ -25,7 +26,7 @@ use rookery_check::Outcome;
 
 use self::commands::Judging;
 use self::options::RunOptions;
-use self::suites::{Batch, SweepOptions};
+use self::suites::{Batch, OverloadOptions, SweepOptions};
 
 /// Breaks real clusters of Rookery, and checks that they keep their promises.
 #[derive(Parser)]
@@ -50,6 +51,8 @@ enum Command {
     },
     /// Runs all workloads under each fault, and mixes of both, on clusters of many shapes
     Sweep(SweepOptions),
+    /// Offers small nodes ten times the work that they can do, and prints a table of what they still did
+    Overload(OverloadOptions),
     /// Judges a stored history again, and writes its verdict and report beside it
     Check {
         /// The folder of a run, or its history
@@ -77,6 +80,7 @@ fn main() -> ExitCode {
     let outcome = match Arguments::parse().command {
         Command::Run { out, judging, options } => commands::run(&options, &judging, out),
         Command::Sweep(options) => suites::sweep(&options),
+        Command::Overload(options) => suites::overload(&options),
         Command::Check { path, judging } => commands::check(&path, &judging),
         Command::Doctor => Ok(commands::doctor()),
         Command::Clean => Ok(commands::clean()),

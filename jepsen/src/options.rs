@@ -13,6 +13,7 @@ use crate::dice::Dice;
 use crate::machine::abilities::Ability;
 use crate::machine::links::{HOME, region};
 use crate::nemesis::{Action, Choice, Fault, Procedure};
+use crate::overload::Scale;
 use crate::workloads::Workload;
 
 /// A debug build of the suite usually tests debug nodes, which the full load would overwhelm.
@@ -22,6 +23,8 @@ const SESSIONS: [u32; 4] = if LIGHT_LOAD { [10, 20, 50, 100] } else { [10, 100, 
 /// The messages a second of all workloads together, unless `--rate` says otherwise, and the most for one.
 const TOTAL_RATE: u64 = if LIGHT_LOAD { 50 } else { 400 };
 const MOST_RATE: u64 = if LIGHT_LOAD { 25 } else { 200 };
+/// The most for one workload on throttled nodes, which need their capacity for the overload.
+const THROTTLED_RATE: u64 = 1;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Start {
@@ -118,10 +121,10 @@ pub struct RunOptions {
     /// Seconds of faults. The last fault is finished, and each word of --faults has a turn
     #[arg(long, default_value_t = 60, value_parser = value_parser!(u64).range(1..=3600))]
     pub time: u64,
-    /// Seconds that each fault lasts [default: 0.3 to 24, by the seed]
+    /// Seconds that each fault lasts [default: 0.3 to 24, by the seed; 20 for the highest load of an overload]
     #[arg(long, value_parser = value_parser!(u64).range(0..=600))]
     pub hold: Option<u64>,
-    /// Messages a second for each workload [default: 400 for all together, at most 200 each]
+    /// Messages a second for each workload [default: 400 for all together, at most 200 each; 1 with overload]
     #[arg(long, value_parser = value_parser!(u64).range(1..=10_000))]
     pub rate: Option<u64>,
     /// Chooses the shape, the faults and their times [default: a random one]
@@ -132,6 +135,8 @@ pub struct RunOptions {
     pub mutant: Option<String>,
     #[command(flatten)]
     pub programs: Programs,
+    #[command(flatten)]
+    pub scale: Scale,
     #[command(flatten)]
     pub foreign: Foreign,
 }
@@ -153,6 +158,7 @@ pub struct Plan {
     pub hold: Option<Duration>,
     pub rate: u64,
     pub seed: u64,
+    pub scale: Scale,
     /// The arguments that repeat the run.
     pub arguments: Vec<String>,
 }
@@ -174,6 +180,18 @@ impl Plan {
         u64::from(self.sessions) * fleets.max(1) as u64
     }
 
+    /// The memory limit of the nodes. Only runs with overload have one.
+    pub fn memory_limit_mib(&self) -> Option<u64> {
+        self.has(Fault::is_overload).then(|| self.scale.memory_mib())
+    }
+
+    /// Whether the nodes are joined by the switch. An overload avoids it if it can, because it costs much CPU time.
+    pub fn wants_switch(&self) -> bool {
+        self.regions > 1
+            || !self.has(Fault::is_overload)
+            || self.has(|fault| matches!(fault.needs(), Some(Ability::Network | Ability::Power)))
+    }
+
     pub fn upgrades(&self) -> bool {
         self.has(is_upgrade)
     }
@@ -190,6 +208,11 @@ impl RunOptions {
             (true, true) => ["kill", "partition"].iter().flat_map(|word| word.parse()).collect(),
             _ => self.faults.clone(),
         };
+        let overloads = faults.iter().flat_map(|choice| &choice.faults).any(|fault| fault.is_overload());
+        ensure!(
+            overloads || self.scale == Scale::default(),
+            "--cores, --disk-mb, --memory-mib and --devices need a fault of the family overload"
+        );
         let asked: Vec<&str> = faults.iter().map(|choice| choice.word.as_str()).collect();
         let asked = asked.join(",");
         let (nodes, mut regions, start, sessions) = self.shape(&faults, seed);
@@ -229,6 +252,7 @@ impl RunOptions {
             time,
             hold,
             rate: 0,
+            scale: self.scale,
             seed,
             arguments,
         };
@@ -238,7 +262,8 @@ impl RunOptions {
             ensure!(home != Home::Survive || regions == 3, "a broker survives its region only if there are three");
         }
         plan.workloads = self.workloads(&plan)?;
-        plan.rate = self.rate.unwrap_or((TOTAL_RATE / plan.workloads.len() as u64).min(MOST_RATE));
+        let most_rate = if overloads { THROTTLED_RATE } else { MOST_RATE };
+        plan.rate = self.rate.unwrap_or((TOTAL_RATE / plan.workloads.len() as u64).min(most_rate));
         plan.arguments = self.arguments(&plan, &asked);
         Ok(plan)
     }
@@ -281,6 +306,9 @@ impl RunOptions {
         let mut workloads: Vec<Workload> =
             Workload::each().filter(|it| is_asked(it) && obstacle(*it).is_none()).collect();
         workloads.extend(self.workload.iter().find(|it| **it == Workload::Hubs));
+        if self.workload.contains(&Workload::Quiet) || plan.has(Fault::is_overload) {
+            workloads.push(Workload::Quiet);
+        }
         let only_servers = |choice: &Choice| family(&choice.word) == "server";
         ensure!(
             workloads.iter().any(|workload| workload.has_server()) || !plan.faults.iter().any(only_servers),
@@ -318,7 +346,8 @@ impl RunOptions {
             ("rest", list(rest)),
             ("callback", callback.map(|ip| ip.to_string())),
         ];
-        options.into_iter().filter_map(|(name, value)| Some([format!("--{name}"), value?])).flatten().collect()
+        let words = options.into_iter().filter_map(|(name, value)| Some([format!("--{name}"), value?])).flatten();
+        words.chain(self.scale.arguments()).collect()
     }
 }
 
@@ -350,6 +379,15 @@ mod tests {
     }
 
     #[test]
+    fn overload_brings_a_quiet_tenant_and_a_memory_limit() {
+        let first = plan("--workload live --faults overload-storm+kill-one --memory-mib 512", 1, true).unwrap();
+        let again = plan(&first.arguments.join(" "), 1, true).unwrap();
+        assert_eq!(again.workloads, [Workload::Live, Workload::Quiet]);
+        assert_eq!(again.memory_limit_mib(), Some(512));
+        assert_eq!(plan("--faults all", 1, true).unwrap().memory_limit_mib(), None);
+    }
+
+    #[test]
     fn what_the_machine_cannot_do_is_listed_as_skipped() {
         let plan = plan("--faults kill-one,power-all,upgrade --regions 3 --nodes 3", 1, false).unwrap();
         let skipped: Vec<&str> = plan.skipped.iter().map(|(fault, _)| fault.as_str()).collect();
@@ -364,6 +402,9 @@ mod tests {
             ("--faults server --workload queue", "need the workload hook"),
             ("--faults disk --workload ingest --nodes 3", "promises nothing"),
             ("--home serve --nodes 6", "needs 7 nodes"),
+            ("--faults all --cores 1", "need a fault of the family overload"),
+            ("--faults overload --cores NaN", "from 0.01 to 64"),
+            ("--faults kill-one+overload-storm", "cannot begin"),
             ("--faults kil", "no such fault"),
             ("--hosts mqtt://a --api http://a --api-token-file t --workload push", "needs --callback"),
             ("--hosts mqtt://a --api http://a --api-token-file t --faults kill", "cannot be used with"),

@@ -67,6 +67,7 @@ pub fn run(plan: &Plan, target: Target, folder: &Path, history: &Recorder) {
                 shards: plan.shards,
                 disks: has_disks,
                 clocks,
+                memory_mib: plan.memory_limit_mib(),
             };
             let cluster = Rc::new(Cluster::new(network, equipment, history));
             let outcome = block_on(unless_interrupted(on_own_cluster(plan, &cluster, history)));
@@ -137,7 +138,7 @@ async fn on_own_cluster(plan: &Plan, cluster: &Rc<Cluster>, history: &Recorder) 
         }
         let failing = prepare(plan, &mut stage, MAX_NODES).await?;
         let servers = stage.env.servers.as_ref().context("no servers")?;
-        let nemesis = Nemesis::new(cluster, servers, &monitor, &newcomers, history, plan.seed);
+        let nemesis = Nemesis::new(cluster, servers, &monitor, &newcomers, history, plan);
         nemesis.run(steps(&plan.faults, plan.hold, plan.seed), plan.time).await?;
         // What the clients still get is worth knowing even if the cluster does not say that it has recovered.
         cluster.settle().await.unwrap_or_else(|error| record_failure(history, error));

@@ -17,6 +17,7 @@ pub fn family(fault: &str) -> &str {
 /// One fault, from its injection until it was healed.
 #[derive(Clone, Debug)]
 pub struct Span<'a> {
+    pub number: u64,
     /// The index of its entry.
     pub position: usize,
     pub from: Time,
@@ -35,7 +36,10 @@ pub fn spans(entries: &[Entry]) -> Vec<Span<'_>> {
     for (position, entry) in entries.iter().enumerate() {
         match &entry.event {
             &Event::Fault { fault, ref kind, ref nodes, effect, ref detail } => {
-                spans.insert(fault, Span { position, from: entry.at, until: end, kind, nodes, effect, detail });
+                spans.insert(
+                    fault,
+                    Span { number: fault, position, from: entry.at, until: end, kind, nodes, effect, detail },
+                );
             }
             Event::Healed { fault } => spans.get_mut(fault).into_iter().for_each(|span| span.until = entry.at),
             _ => {}

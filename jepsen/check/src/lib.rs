@@ -17,5 +17,5 @@ mod testing;
 
 pub use faults::{Span, bearable, family, spans};
 pub use known::Known;
-pub use promises::{AFTERMATH, Finding, Promise, RECOVERY, Violation, check};
+pub use promises::{AFTERMATH, Bar, Figure, Finding, Promise, RECOVERY, Trial, Violation, check, trials};
 pub use verdict::{Outcome, Verdict};

@@ -10,7 +10,7 @@ use rustix::process::Signal;
 use serde::Deserialize;
 use tonic::Code;
 
-use super::{Cluster, SPARE, until};
+use super::{Cluster, MQTT_PORT, SPARE, until};
 use crate::admin::problem;
 use crate::hosts::{Addresses, Host};
 
@@ -49,7 +49,7 @@ impl Cluster {
 
     async fn ready_host(&self, node: Node, token: &str) -> Result<Rc<Host>> {
         let ip = self.network.address(node);
-        let [mqtt, api, monitor, rest] = [("mqtt", 1883), ("http", 7947), ("http", 7948), ("http", 7949)]
+        let [mqtt, api, monitor, rest] = [("mqtt", MQTT_PORT), ("http", 7947), ("http", 7948), ("http", 7949)]
             .map(|(scheme, port)| format!("{scheme}://{ip}:{port}"));
         let addresses = Addresses { mqtt: &mqtt, api: &api, rest: Some(&rest), monitor: Some(&monitor) };
         let host = Host::new(node, &addresses, token, None)?;

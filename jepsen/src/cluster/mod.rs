@@ -24,6 +24,7 @@ use crate::recorder::{Recorder, now};
 pub const MAX_NODES: Node = 9;
 /// The machine on which backups are restored.
 pub const SPARE: Node = MAX_NODES + 1;
+pub const MQTT_PORT: u16 = 1883;
 /// Where each node serves hubs.
 pub const WEBSOCKET_PORT: u16 = 8083;
 /// The time limit for each step of the manual. Only a broken cluster reaches it.
@@ -54,6 +55,8 @@ pub struct Equipment {
     /// Whether each machine gets a disk, and a wall clock, of its own.
     pub disks: bool,
     pub clocks: bool,
+    /// With a memory limit, each node runs in a cgroup, and has its default budgets.
+    pub memory_mib: Option<u64>,
 }
 
 pub struct Cluster {

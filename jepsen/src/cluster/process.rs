@@ -12,8 +12,9 @@ use anyhow::{Context, Result};
 use rookery_check::history::{Event, Node};
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::{Cluster, StepFailed, WEBSOCKET_PORT, until};
+use super::{Cluster, MQTT_PORT, StepFailed, WEBSOCKET_PORT, until};
 use crate::machine::blocking;
+use crate::machine::cgroup::Cgroup;
 use crate::machine::clock::Clock;
 use crate::machine::disk::Disk;
 use crate::machine::links::{self, CLIENTS};
@@ -28,6 +29,7 @@ pub(super) struct Machine {
     pub config: PathBuf,
     pub disk: Option<Disk>,
     pub clock: Option<Clock>,
+    cgroup: Option<Rc<Cgroup>>,
     pub program: RefCell<PathBuf>,
     process: RefCell<Option<Child>>,
     /// Whether the node should run. If it ends then, that is recorded, and it is started again.
@@ -53,14 +55,17 @@ impl Cluster {
     }
 
     async fn equip(&self, node: Node) -> Result<Rc<Machine>> {
-        let folder = self.equipment.scratch.join(format!("node-{node}"));
+        let name = format!("node-{node}");
+        let folder = self.equipment.scratch.join(&name);
         fs::create_dir_all(&folder)?;
+        let cgroup = self.equipment.memory_mib.map(|mib| Cgroup::create(&self.equipment.scratch, &name, mib));
         let mount = folder.clone();
         let machine = Rc::new(Machine {
             data: folder.join("data"),
             config: folder.with_extension("toml"),
             disk: if self.equipment.disks { Some(blocking(|| Disk::create(mount)).await?) } else { None },
             clock: self.equipment.clocks.then(|| Clock::create(folder.with_extension("clock"))).transpose()?,
+            cgroup: cgroup.transpose()?.map(Rc::new),
             program: RefCell::default(),
             process: RefCell::default(),
             is_wanted: Cell::new(false),
@@ -74,9 +79,9 @@ impl Cluster {
         let at = |port: u16| format!("{}:{port}", self.network.address(node));
         let (name, data) = (format!("n{node}"), data.display().to_string());
         let region = links::region(node, self.equipment.regions);
-        let (peers, mqtt, grpc, http, rest) = (at(7946), at(1883), at(7947), at(7948), at(7949));
+        let (peers, mqtt, grpc, http, rest) = (at(7946), at(MQTT_PORT), at(7947), at(7948), at(7949));
         let servers = format!("{}/32", self.network.address(CLIENTS));
-        let settings = toml::toml! {
+        let mut settings = toml::toml! {
             [node]
             name = (name.clone())
             data_dir = data
@@ -101,6 +106,9 @@ impl Cluster {
             [outbound]
             allow = [servers]
         };
+        if self.equipment.memory_mib.is_some() {
+            settings.remove("limits");
+        }
         settings.to_string()
     }
 
@@ -108,9 +116,17 @@ impl Cluster {
         self.machines.borrow()[&node].clone()
     }
 
+    /// The cgroups of the members.
+    pub fn cgroups(&self) -> Vec<Rc<Cgroup>> {
+        self.hosts.nodes().into_iter().filter_map(|node| self.machine(node).cgroup.clone()).collect()
+    }
+
     /// A command for the program of a machine, without the user's own settings.
     pub(super) fn command(&self, node: Node, arguments: &[&str]) -> Command {
         let mut command = self.network.command(node, &self.machine(node).program.borrow());
+        if let Some(cgroup) = &self.machine(node).cgroup {
+            command = cgroup.around(&command);
+        }
         for (name, _) in std::env::vars_os() {
             let text = name.to_string_lossy();
             if text == MUTANT || (text.starts_with("ROOKERY_") && text != "ROOKERY_LOG_LEVEL") {

@@ -7,6 +7,7 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use rustix::process::geteuid;
 
+use super::cgroup::{Cgroup, Throttle};
 use super::clock::Clock;
 use super::disk::Disk;
 use super::links::Links;
@@ -20,6 +21,7 @@ pub enum Ability {
     Disk,
     Power,
     Clock,
+    Throttle,
 }
 
 impl Ability {
@@ -30,6 +32,7 @@ impl Ability {
             _ if !geteuid().is_root() => anyhow::bail!("it needs root"),
             Self::Network => network(&scratch).context("it needs network namespaces, TUN, and iproute2"),
             Self::Disk => disk(&scratch).context("it needs loop devices, and e2fsprogs"),
+            Self::Throttle => throttle(&scratch).context("it needs loop devices, and cgroups for CPU, memory and I/O"),
             Self::Power => power(&scratch).context("it needs loop devices, e2fsprogs, and xfs_io of xfsprogs"),
         });
         tried.map_err(|error| format!("{error:#}"))
@@ -45,6 +48,13 @@ fn disk(scratch: &Scratch) -> Result<()> {
     let disk = Disk::create(scratch.path().join("disk"))?;
     disk.freeze()?;
     disk.thaw()
+}
+
+fn throttle(scratch: &Scratch) -> Result<()> {
+    Disk::create(scratch.path().join("disk"))?;
+    let cgroup = Cgroup::create(scratch.path(), "disk", 64)?;
+    cgroup.throttle(Throttle { cores: Some(0.1), disk_mb: Some(1) })?;
+    run(&mut cgroup.around(&Command::new("true"))).map(drop)
 }
 
 fn power(scratch: &Scratch) -> Result<()> {

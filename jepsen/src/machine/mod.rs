@@ -1,6 +1,7 @@
-//! What the suite does to the machine that it runs on: network namespaces, disks and clocks for the nodes.
+//! What the suite does to the machine that it runs on: network namespaces, disks, clocks and cgroups for the nodes.
 
 pub mod abilities;
+pub mod cgroup;
 pub mod clock;
 pub mod disk;
 pub mod links;

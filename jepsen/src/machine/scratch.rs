@@ -13,7 +13,7 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 
 use super::disk::{self, Disk};
-use super::network;
+use super::{cgroup, network};
 
 const PREFIX: &str = "rookery-chaos-";
 /// A killed process ends at once, unless a disk holds it up.
@@ -44,7 +44,7 @@ impl Scratch {
         name(&self.path)
     }
 
-    /// Ends the run's nodes, and removes its disks, its namespaces and the folder.
+    /// Ends the run's nodes, and removes its cgroups, its disks, its namespaces and the folder.
     fn remove(&self) -> Result<()> {
         let entries = fs::read_dir(&self.path)?.flatten().map(|entry| entry.path());
         let disks: Vec<Disk> = entries.filter(|path| disk::is_mounted(path)).map(Disk::at).collect();
@@ -57,6 +57,7 @@ impl Scratch {
             ensure!(began.elapsed() < KILL_TIMEOUT, "a node in {} does not end", self.path.display());
             std::thread::sleep(Duration::from_millis(20));
         }
+        cgroup::remove_all(&self.path, KILL_TIMEOUT)?;
         disks.iter().try_for_each(Disk::unmount)?;
         network::remove_namespaces(&self.name())?;
         fs::remove_dir_all(&self.path).with_context(|| format!("cannot remove {}", self.path.display()))

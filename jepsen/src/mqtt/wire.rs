@@ -35,6 +35,8 @@ pub enum Packet {
     Pubcomp(u16),
     Subscribe(u16, String, u8),
     Suback(u16, u8),
+    Unsubscribe(u16, String),
+    Unsuback,
     Ping,
     Disconnect(u8),
 }
@@ -109,13 +111,18 @@ pub fn write(version: Version, packet: Packet, out: &mut BytesMut) -> Result<usi
             packet.pkid = id;
             packet.write(out)
         }),
+        Packet::Unsubscribe(id, filter) => versioned!(v => {
+            let mut packet = v::Unsubscribe::new(filter);
+            packet.pkid = id;
+            packet.write(out)
+        }),
         Packet::Puback(id, _) => v4::PubAck::new(id).write(out),
         Packet::Pubrec(id, _) => v4::PubRec::new(id).write(out),
         Packet::Pubrel(id) => v4::PubRel::new(id).write(out),
         Packet::Pubcomp(id) => v4::PubComp::new(id).write(out),
         Packet::Ping => v4::PingReq.write(out),
         Packet::Disconnect(_) => v4::Disconnect.write(out),
-        Packet::Connack { .. } | Packet::Suback(..) => Err(Error::IncorrectPacketFormat),
+        Packet::Connack { .. } | Packet::Suback(..) | Packet::Unsuback => Err(Error::IncorrectPacketFormat),
     }
 }
 
@@ -143,6 +150,7 @@ pub fn read(version: Version, input: &mut BytesMut) -> Result<Option<Packet>, Er
             v5::Packet::PubRel(it) => Packet::Pubrel(it.pkid),
             v5::Packet::PubComp(it) => Packet::Pubcomp(it.pkid),
             v5::Packet::SubAck(it) if it.return_codes.len() == 1 => Packet::Suback(it.pkid, it.return_codes[0] as u8),
+            v5::Packet::UnsubAck(_) => Packet::Unsuback,
             v5::Packet::PingResp => Packet::Ping,
             v5::Packet::Disconnect(it) => Packet::Disconnect(it.reason_code as u8),
             _ => return Err(Error::IncorrectPacketFormat),
@@ -161,6 +169,7 @@ pub fn read(version: Version, input: &mut BytesMut) -> Result<Option<Packet>, Er
                 [v4::SubscribeReasonCode::Success(qos)] => Packet::Suback(it.pkid, qos as u8),
                 _ => Packet::Suback(it.pkid, 0x80),
             },
+            v4::Packet::UnsubAck(_) => Packet::Unsuback,
             v4::Packet::PingResp => Packet::Ping,
             _ => return Err(Error::IncorrectPacketFormat),
         },

@@ -3,6 +3,7 @@
 use rookery_check::family;
 
 use crate::machine::abilities::Ability;
+use crate::overload::Load;
 use crate::servers::Mode;
 
 /// How many nodes a fault hits.
@@ -72,6 +73,7 @@ pub enum Procedure {
 pub enum Action {
     Lasting(Lasting),
     Procedure(Procedure),
+    Overload(Load),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,7 +91,11 @@ const fn procedure(name: &'static str, fault: Procedure) -> Fault {
     Fault { name, action: Action::Procedure(fault) }
 }
 
-pub const FAULTS: [Fault; 41] = [
+const fn overload(name: &'static str, load: Load) -> Fault {
+    Fault { name, action: Action::Overload(load) }
+}
+
+pub const FAULTS: [Fault; 50] = [
     lasting("kill-one", Lasting::Kill(Share::One)),
     lasting("kill-minority", Lasting::Kill(Share::Minority)),
     lasting("kill-all", Lasting::Kill(Share::All)),
@@ -131,6 +137,15 @@ pub const FAULTS: [Fault; 41] = [
     lasting("server-down", Lasting::Server(Mode::Down)),
     lasting("server-slow", Lasting::Server(Mode::Slow)),
     lasting("server-wrong", Lasting::Server(Mode::Wrong)),
+    overload("overload-connects", Load::Connects),
+    overload("overload-storm", Load::Storm),
+    overload("overload-subscribes", Load::Subscribes),
+    overload("overload-queued", Load::Queued),
+    overload("overload-retained", Load::Retained),
+    overload("overload-bulk", Load::Bulk),
+    overload("overload-readers", Load::Readers),
+    overload("overload-cpu", Load::Cpu),
+    overload("overload-disk", Load::Disk),
 ];
 
 /// The families, in the order of [`FAULTS`].
@@ -151,6 +166,7 @@ impl Fault {
             Action::Lasting(Lasting::Power(_)) => Some(Ability::Power),
             Action::Lasting(Lasting::Clock) => Some(Ability::Clock),
             Action::Procedure(Procedure::AtFirstAcks(fault)) => lasting(self.name, fault).needs(),
+            Action::Overload(_) => Some(Ability::Throttle),
             _ => None,
         }
     }
@@ -172,14 +188,18 @@ impl Fault {
     pub fn goes_with(self, second: Fault) -> bool {
         use Lasting::{Clock, Network, Partition, Server};
         match (self.action, second.action) {
-            (_, Action::Procedure(_)) => false,
-            (Action::Procedure(Procedure::Drain), _) => true,
+            (_, Action::Procedure(_) | Action::Overload(_)) => false,
+            (Action::Procedure(Procedure::Drain) | Action::Overload(_), _) => true,
             (Action::Procedure(_), Action::Lasting(second)) => matches!(second, Server(_)),
             (Action::Lasting(first), Action::Lasting(second)) => !matches!(
                 (first, second),
                 (Partition(_), Partition(_)) | (Network(_), Network(_)) | (Server(_), Server(_)) | (Clock, Clock)
             ),
         }
+    }
+
+    pub fn is_overload(self) -> bool {
+        matches!(self.action, Action::Overload(_))
     }
 
     pub fn needs_regions(self) -> bool {
@@ -197,6 +217,7 @@ impl Fault {
 }
 
 /// One word of `--faults`: a fault, a family of faults, `all` or `none`. Or two faults with a `+` between them.
+/// `all` leaves out overload, which changes the settings of the nodes.
 #[derive(Clone, Debug)]
 pub struct Choice {
     pub word: String,
@@ -220,7 +241,8 @@ impl std::str::FromStr for Choice {
             };
         }
         let is_meant = |fault: &Fault| {
-            ["all", fault.name, family(fault.name)].contains(&word.as_str())
+            [fault.name, family(fault.name)].contains(&word.as_str())
+                || (word == "all" && !fault.is_overload())
                 || fault.name.strip_prefix("network-") == Some(&word)
         };
         let faults: Vec<Fault> = FAULTS.into_iter().filter(is_meant).collect();

@@ -2,6 +2,7 @@
 
 mod kinds;
 mod lasting;
+mod overload;
 mod partitions;
 mod plan;
 mod procedures;
@@ -12,6 +13,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use rookery_check::history::{Effect, Event, Node};
+use tokio::sync::Notify;
 use tokio::time::sleep;
 
 pub use self::kinds::{Action, Choice, FAULTS, Fault, Procedure, families};
@@ -20,6 +22,7 @@ pub use self::plan::steps;
 use crate::cluster::Cluster;
 use crate::dice::Dice;
 use crate::monitor::{Monitor, shard_voters};
+use crate::options::Plan;
 use crate::recorder::{Recorder, now};
 use crate::servers::Servers;
 use crate::workloads::Newcomers;
@@ -40,7 +43,10 @@ pub struct Nemesis<'a> {
     monitor: &'a Monitor,
     newcomers: &'a Newcomers,
     history: &'a Recorder,
+    plan: &'a Plan,
     dice: Dice,
+    /// Notified when an overload fault reaches its highest load.
+    peak: Notify,
     /// The nodes whose process or disk a fault holds. No second fault may touch them.
     taken: RefCell<BTreeSet<Node>>,
 }
@@ -52,10 +58,20 @@ impl<'a> Nemesis<'a> {
         monitor: &'a Monitor,
         newcomers: &'a Newcomers,
         history: &'a Recorder,
-        seed: u64,
+        plan: &'a Plan,
     ) -> Self {
-        let dice = Dice::new(seed, "nemesis");
-        Self { cluster, servers, monitor, newcomers, history, dice, taken: RefCell::default() }
+        let dice = Dice::new(plan.seed, "nemesis");
+        Self {
+            cluster,
+            servers,
+            monitor,
+            newcomers,
+            history,
+            plan,
+            dice,
+            peak: Notify::new(),
+            taken: RefCell::default(),
+        }
     }
 
     /// Takes the steps for this long, and finishes the last one. Everything is healed afterwards.
@@ -65,12 +81,14 @@ impl<'a> Nemesis<'a> {
         sleep(WARM_UP).await;
         for step in steps {
             let second = async {
+                if step.fault.is_overload() {
+                    self.peak.notified().await;
+                }
                 let Some(second) = step.second else { return Ok(()) };
                 sleep(step.hold / 3).await;
                 self.inject(second, step.hold).await
             };
-            let (first, second) = tokio::join!(self.inject(step.fault, step.hold), second);
-            first.and(second)?;
+            tokio::try_join!(self.inject(step.fault, step.hold), second)?;
             if step.may_end && left() <= step.rest {
                 break;
             }
@@ -83,6 +101,7 @@ impl<'a> Nemesis<'a> {
     async fn inject(&self, fault: Fault, hold: Duration) -> Result<()> {
         match fault.action {
             Action::Lasting(lasting) => self.hold(fault.name, lasting, hold).await,
+            Action::Overload(load) => self.overload(fault.name, load).await,
             Action::Procedure(procedure) => self.carry_out(fault.name, procedure, hold).await,
         }
     }

@@ -1,6 +1,7 @@
 //! What a run leaves for people and programs: a verdict, and a page.
 
 mod chart;
+pub mod overload;
 mod page;
 mod plots;
 mod summary;

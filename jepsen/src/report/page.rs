@@ -33,6 +33,7 @@ pub fn page(entries: &[Entry], summary: &Summary) -> String {
     let examples: String = summary.groups().map(|(promise, group)| example(entries, promise, group)).collect();
     let examples =
         if examples.is_empty() { examples } else { format!("<h2>The smallest case of each violation</h2>{examples}") };
+    let overload = super::overload::section(&setup.program, &summary.overload);
     let (faults, count) = (spans(entries).len(), entries.len());
     format!(
         r#"<!doctype html>
@@ -42,7 +43,7 @@ pub fn page(entries: &[Entry], summary: &Summary) -> String {
 <p>{program}: {faults} faults in {seconds} s, {count} entries in {HISTORY}. To repeat it:</p>
 <pre>{command}</pre><ul>{reasons}</ul>
 <h2>Promises</h2>
-<table><tr><th>promise<th><th>verdict<th class="number">checks<th>violations{rows}</table>{untested}
+<table><tr><th>promise<th><th>verdict<th class="number">checks<th>violations{rows}</table>{untested}{overload}
 <h2>What happened</h2>{charts}{examples}
 </html>
 "#

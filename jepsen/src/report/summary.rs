@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use rookery_check::history::{Entry, SECOND, Setup};
-use rookery_check::{Finding, Outcome, Promise, Verdict, Violation};
+use rookery_check::{Finding, Outcome, Promise, Trial, Verdict, Violation, trials};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -16,6 +16,8 @@ pub struct Summary {
     pub seconds: u64,
     pub faults: BTreeSet<String>,
     pub results: Vec<Row>,
+    #[serde(default)]
+    pub overload: Vec<Trial>,
 }
 
 /// The result for one promise.
@@ -43,7 +45,15 @@ impl Summary {
     pub fn of(entries: &[Entry], verdict: &Verdict) -> Self {
         let Verdict { outcome, reasons, setup, faults, findings } = verdict.clone();
         let seconds = entries.last().map_or(0, |last| last.at / SECOND);
-        Self { outcome, reasons, setup, seconds, faults, results: findings.iter().map(Row::of).collect() }
+        Self {
+            outcome,
+            reasons,
+            setup,
+            seconds,
+            faults,
+            results: findings.iter().map(Row::of).collect(),
+            overload: trials(entries),
+        }
     }
 
     pub fn groups(&self) -> impl Iterator<Item = (Promise, &Group)> {
@@ -94,6 +104,9 @@ impl fmt::Display for Summary {
                 let known = group.known.as_ref().map(|name| format!(" (known: {name})")).unwrap_or_default();
                 writeln!(f, "{:13}{} x {}{known}: {}", "", group.count, group.kind, plain(&group.example))?;
             }
+        }
+        for line in super::overload::table(&self.overload).lines() {
+            writeln!(f, "{}", plain(line))?;
         }
         writeln!(f, "{}", self.outcome)?;
         self.reasons.iter().try_for_each(|reason| writeln!(f, "  {}", plain(reason)))

@@ -6,6 +6,7 @@ use rookery_check::{Known, Outcome, Promise, family};
 
 use crate::dice::Dice;
 use crate::nemesis::{FAULTS, Fault, families};
+use crate::overload::Load;
 use crate::report::Summary;
 use crate::workloads::Workload;
 
@@ -34,6 +35,8 @@ const HUBS: [&str; 5] = [
     "--faults partition --regions 3 --sessions 300",
     "--faults kill,stop,pause,partition --regions 1 --sessions 1000",
 ];
+
+const OVERLOAD_SHAPE: &str = "--workload quiet --start formed --sessions 1 --time 1 --seed 1";
 
 /// A sweep begins with five nodes in three regions, formed or grown. Each fault lasts long enough for the cluster to have
 /// to serve again.
@@ -110,6 +113,11 @@ pub fn hubs(seed: u64) -> impl Iterator<Item = Case> {
     HUBS.into_iter().map(move |run| Case::ok(format!("--workload hubs {run} --nodes 5 --time 60 --seed {seed}")))
 }
 
+/// Each load on a new cluster, so that one collapse does not spoil the next measurement.
+pub fn overload(loads: &[Load], options: &str) -> impl Iterator<Item = Case> {
+    loads.iter().map(move |load| Case::ok(format!("--faults overload-{} {options} {OVERLOAD_SHAPE}", load.name())))
+}
+
 /// Runs without end. In each round, all workloads meet each fault alone. From the second round on, the seed chooses the
 /// shape, and each run is followed by a mix of a few workloads and faults.
 pub fn sweep(seed: u64) -> impl Iterator<Item = Case> {
@@ -134,10 +142,10 @@ pub fn sweep(seed: u64) -> impl Iterator<Item = Case> {
     })
 }
 
-/// All faults. The families take turns, so that a short sweep meets many. The everyday ones have three turns first.
+/// All faults but overload. The families take turns, so that a short sweep meets many. The everyday ones have three turns first.
 fn by_turns(dice: &Dice) -> Vec<Fault> {
     let mut turns: BTreeMap<&str, usize> = BTreeMap::new();
-    let mut faults = dice.shuffled(FAULTS);
+    let mut faults = dice.shuffled(FAULTS.into_iter().filter(|fault| !fault.is_overload()));
     faults.sort_by_cached_key(|fault| {
         let turn = *turns.entry(family(fault.name)).and_modify(|turn| *turn += 1).or_default();
         if EVERYDAY.contains(&family(fault.name)) { turn } else { turn + 3 }
@@ -146,7 +154,7 @@ fn by_turns(dice: &Dice) -> Vec<Fault> {
 }
 
 fn mix(dice: &Dice) -> String {
-    let mut faults = dice.shuffled(families().into_iter().filter(|family| *family != "upgrade"));
+    let mut faults = dice.shuffled(families().into_iter().filter(|family| !["upgrade", "overload"].contains(family)));
     faults.truncate(dice.number(2..5) as usize);
     let mut workloads =
         dice.shuffled(Workload::each().filter(|it| *it != Workload::Ingest || !faults.contains(&"disk")));

@@ -11,7 +11,9 @@ use clap::{Args, value_parser};
 use rookery_check::Outcome;
 
 pub use self::batch::Batch;
+use crate::cluster::MAX_NODES;
 use crate::commands::{Judging, known_violations};
+use crate::overload::{HOLD, Load, Scale};
 
 const NIGHTLY_SWEEP: Duration = Duration::from_secs(2 * 3600);
 
@@ -27,6 +29,33 @@ pub struct SweepOptions {
     judging: Judging,
     #[command(flatten)]
     batch: Batch,
+}
+
+#[derive(Args)]
+pub struct OverloadOptions {
+    /// The loads, with commas. Each takes about a minute
+    #[arg(value_delimiter = ',', default_value = "connects,storm,subscribes,queued,retained,bulk,readers")]
+    loads: Vec<Load>,
+    /// The number of nodes
+    #[arg(long, default_value_t = 3, value_parser = value_parser!(u32).range(1..=i64::from(MAX_NODES)))]
+    nodes: u32,
+    /// The number of regions, with round trips of 80 to 150 ms between them
+    #[arg(long, default_value_t = 1, value_parser = value_parser!(u32).range(1..=3))]
+    regions: u32,
+    /// Seconds that the highest load lasts
+    #[arg(long, default_value_t = HOLD.as_secs(), value_parser = value_parser!(u64).range(1..=600))]
+    hold: u64,
+    #[command(flatten)]
+    batch: Batch,
+    #[command(flatten)]
+    scale: Scale,
+}
+
+pub fn overload(options: &OverloadOptions) -> Result<Outcome> {
+    let OverloadOptions { loads, nodes, regions, hold, batch, scale } = options;
+    let mut words = vec![format!("--nodes {nodes} --regions {regions} --hold {hold}")];
+    words.extend(scale.arguments());
+    batch.run("overload", cases::overload(loads, &words.join(" ")), Duration::MAX, &Judging::default())
 }
 
 fn any_seed() -> u64 {

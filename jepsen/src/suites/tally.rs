@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::Path;
 
-use rookery_check::{Outcome, Promise, family};
+use rookery_check::{Outcome, Promise, Trial, family};
 
 use super::cases::{Case, Expectation};
 use crate::nemesis::families;
-use crate::report::{Summary, plain};
+use crate::report::{Summary, overload, plain};
 
 /// One kind of violation in all runs.
 #[derive(Default)]
@@ -27,12 +27,14 @@ pub struct Tally {
     tested: BTreeMap<Promise, BTreeMap<String, usize>>,
     /// By the name of the known violation, the promise and the kind.
     found: BTreeMap<(Option<String>, Promise, String), Found>,
+    trials: Vec<Trial>,
 }
 
 impl Tally {
     pub fn add(&mut self, case: &Case, outcome: Outcome, summary: Option<Summary>, folder: &Path) {
         *self.outcomes.entry(outcome).or_default() += 1;
         let Some(summary) = summary.filter(|_| !matches!(case.expectation, Expectation::Broken(_))) else { return };
+        self.trials.extend_from_slice(&summary.overload);
         self.seconds += summary.seconds;
         let families: BTreeSet<&str> = summary.faults.iter().map(|fault| family(fault)).collect();
         for row in summary.results.iter().filter(|row| row.checked > 0) {
@@ -73,6 +75,9 @@ impl fmt::Display for Tally {
                 writeln!(f, "  under {}", Vec::from_iter(found.alone.iter().cloned()).join(", "))?;
             }
             writeln!(f, "  {}", plain(&found.example))?;
+        }
+        if !self.trials.is_empty() {
+            write!(f, "\n{}", overload::table(&self.trials))?;
         }
         let counts: Vec<String> = self.outcomes.iter().map(|(outcome, runs)| format!("{runs} {outcome}")).collect();
         writeln!(

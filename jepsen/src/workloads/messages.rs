@@ -15,6 +15,8 @@ use crate::mqtt::{Client, Options};
 const FLEET_PING: Duration = Duration::from_secs(20);
 /// The roaming clients of a fleet make about so many connections a second, together.
 const ROAMING_PER_SECOND: u64 = 20;
+/// The messages a second of the quiet tenant.
+const QUIET_RATE: u32 = 6;
 const LINKS: u64 = 4;
 const FLOOD_BYTES: usize = 64 << 10;
 
@@ -63,6 +65,20 @@ pub async fn queue(stage: &mut Stage) -> Result<()> {
     let (publishers, pace) = (broker.clients("publisher", 4, |_| persistent()).await?, stage.env.pace(4));
     let topic = move |env: &Env, _| format!("queue/{}", env.dice.number(0..sessions as u64));
     stage.publishers(publishers, |_| Publishing::new(pace, topic));
+    Ok(())
+}
+
+/// The tenant that must not notice an overload: at each node, a publisher and a subscriber with a session.
+pub async fn quiet(stage: &mut Stage) -> Result<()> {
+    let broker = stage.default_broker("quiet").await?;
+    let nodes = members(stage);
+    let subscribers =
+        broker.clients("subscriber", nodes, |number| persistent().subscribed(format!("quiet/{number}"), 1)).await?;
+    stage.subscribers(subscribers, |_| Presence::Always);
+    let publishers = broker.clients("publisher", nodes, |_| persistent()).await?;
+    // The extra milliseconds keep it out of step with the period of a CPU quota.
+    let pace = Duration::from_secs(nodes as u64) / QUIET_RATE + Duration::from_millis(7);
+    stage.publishers(publishers, |number| Publishing::new(pace, move |_, _| format!("quiet/{}", (number + 1) % nodes)));
     Ok(())
 }
 

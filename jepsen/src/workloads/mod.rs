@@ -57,6 +57,8 @@ pub enum Workload {
     Events,
     /// P15: a hub's clients move, while its REST API sends to them, changes them and closes them
     Hubs,
+    /// P16: a tenant with a few messages a second. Every run with overload has it
+    Quiet,
     /// members of a shared subscription come and go
     Shared,
     /// the workers of a named queue come and go, and others replay it
@@ -69,14 +71,17 @@ pub enum Workload {
     Ingest,
     /// makes backups, and restores them afterwards
     Backup,
-    /// all that the faults and the cluster allow, except `hubs`
+    /// all that the faults and the cluster allow, except `hubs` and `quiet`
     All,
 }
 
 impl Workload {
-    /// Those that [`Workload::All`] stands for. `hubs` is not among them, because it brings a second fleet.
+    /// Those that [`Workload::All`] stands for. `hubs` would bring a second fleet, and `quiet` comes with overload.
     pub fn each() -> impl Iterator<Item = Self> {
-        Self::value_variants().iter().copied().filter(|workload| !matches!(workload, Self::All | Self::Hubs))
+        Self::value_variants()
+            .iter()
+            .copied()
+            .filter(|workload| !matches!(workload, Self::All | Self::Hubs | Self::Quiet))
     }
 
     pub fn name(self) -> String {
@@ -90,7 +95,7 @@ impl Workload {
             Self::Revoke => Promise::P2,
             Self::Takeover | Self::Owners => Promise::P3,
             Self::Live | Self::Flood => Promise::P4,
-            Self::Queue => Promise::P5,
+            Self::Queue | Self::Quiet => Promise::P5,
             Self::Qos2 | Self::Link => Promise::P6,
             Self::Order => Promise::P7,
             Self::Subscribe => Promise::P8,
@@ -131,6 +136,7 @@ impl Workload {
             Self::Minority => connections::minority(stage).await,
             Self::Events => connections::events(stage).await,
             Self::Hubs => hubs::hubs(stage).await,
+            Self::Quiet => messages::quiet(stage).await,
             Self::Shared => messages::shared(stage).await,
             Self::Named => messages::named(stage).await,
             Self::Link => messages::link(stage).await,

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
-use anyhow::{Result, anyhow};
+use anyhow::{Context, Result, anyhow};
 use futures_util::future::LocalBoxFuture;
 use rookery_check::history::{Event, Reply, Request};
 use rookery_proto::admin::{
@@ -189,6 +189,11 @@ impl Stage {
         self.broker_with(name, |_| {}).await
     }
 
+    /// Creates a broker with the default limits.
+    pub async fn default_broker(&mut self, name: &str) -> Result<Broker> {
+        self.broker_with(name, |request| request.limits.clear()).await
+    }
+
     pub async fn broker_with(&mut self, name: &str, change: impl FnOnce(&mut CreateBrokerRequest)) -> Result<Broker> {
         self.create_namespace().await?;
         let env = &self.env;
@@ -244,6 +249,24 @@ pub struct Broker {
 }
 
 impl Broker {
+    /// Issues a password that admits every client ID.
+    pub async fn shared_password(&self) -> Result<String> {
+        let issue = async |host: &Host, request_id| {
+            let request = IssueRequest {
+                namespace: self.env.namespace.clone(),
+                broker: self.name.clone(),
+                client_ids: vec!["fleet".to_owned()],
+                r#type: "PASSWORD".to_owned(),
+                any_client_id: true,
+                request_id,
+                ..Default::default()
+            };
+            host.admin.brokers().issue(request).await
+        };
+        let mut issued = self.env.administer("issue a password", issue).await?;
+        Ok(issued.credentials.pop().context("no password was issued")?.token)
+    }
+
     /// Issues credentials for so many clients, which are called `BROKER-ROLE-NUMBER`.
     pub async fn clients(&self, role: &str, count: usize, options: impl Fn(usize) -> Options) -> Result<Vec<Client>> {
         let ids: Vec<String> = (0..count).map(|number| format!("{}-{role}-{number}", self.name)).collect();

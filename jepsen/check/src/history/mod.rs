@@ -1,6 +1,7 @@
 //! What clients, administrators and the nemesis did and saw, in order.
 
 pub mod hubs;
+pub mod overload;
 
 use serde::{Deserialize, Serialize};
 
@@ -48,6 +49,11 @@ pub enum Event {
     /// The nemesis has undone the fault. Nodes may still be starting.
     Healed {
         fault: u64,
+    },
+    /// A result of an overload fault.
+    Measured {
+        fault: u64,
+        measurement: overload::Measurement,
     },
     /// The faults are over, and the clients have waited for their messages. What is missing now is lost.
     Drained,

@@ -8,6 +8,7 @@ mod events;
 mod hubs;
 mod nodes;
 mod order;
+mod overload;
 mod retained;
 mod servers;
 mod shared;
@@ -23,6 +24,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 pub use self::availability::RECOVERY;
+pub use self::overload::{Bar, Figure, Trial, trials};
 use crate::facts::Facts;
 use crate::history::{Entry, SECOND, Time};
 
@@ -47,6 +49,7 @@ pub enum Promise {
     P13,
     P14,
     P15,
+    P16,
     Shared,
     Push,
     Ingest,
@@ -58,7 +61,7 @@ pub enum Promise {
 
 type Checker = fn(&Facts<'_>, &mut Finding);
 
-const PROMISES: [(Promise, &str, Checker); 22] = [
+const PROMISES: [(Promise, &str, Checker); 23] = [
     (Promise::P1, "changes by administrators last", admin::changes_last),
     (Promise::P2, "what is revoked is revoked everywhere", admin::revocations),
     (Promise::P3, "one connection for each client ID", takeover::check),
@@ -74,6 +77,7 @@ const PROMISES: [(Promise, &str, Checker); 22] = [
     (Promise::P13, "a node without a majority serves nobody", availability::minority),
     (Promise::P14, "each connection has two events", events::check),
     (Promise::P15, "a hub keeps what it accepts", hubs::check),
+    (Promise::P16, "overload slows a cluster down, and never brings it down", overload::check),
     (Promise::Shared, "one member of a shared group gets each message", shared::check),
     (Promise::Push, "a push subscription delivers each message, in order", servers::push),
     (Promise::Ingest, "an accepted record is stored once", servers::ingest),

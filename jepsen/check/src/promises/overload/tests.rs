@@ -1,0 +1,110 @@
+use super::*;
+use crate::Promise::P16;
+use crate::history::Conn;
+use crate::testing::Script;
+
+const NOTHING: [&str; 0] = [];
+
+/// A history in the middle of an overload fault, in which the quiet tenant has got 100 PUBACKs at once.
+struct Overloaded {
+    script: Script,
+    fault: u64,
+    quiet: Conn,
+}
+
+impl Overloaded {
+    fn new() -> Self {
+        let mut script = Script::new();
+        let quiet = script.connect("quiet-publisher-0", 1);
+        let fault = script.fault("overload-queued", &[1, 2, 3, 4, 5], Effect::Unreliable);
+        for _ in 0..100 {
+            script.publish(quiet, "quiet/0", 1, false);
+        }
+        Self { script, fault, quiet }
+    }
+
+    fn found_with(mut self, measurements: impl IntoIterator<Item = Measurement>) -> Vec<&'static str> {
+        for measurement in measurements {
+            self.script.add(Event::Measured { fault: self.fault, measurement });
+        }
+        self.script.found(P16)
+    }
+
+    fn answer_after(&mut self, seconds: u64, code: u8) {
+        let message = self.script.send(self.quiet, "quiet/0", 1, false);
+        self.script.wait(seconds).add(Event::Puback { conn: self.quiet, message, code });
+    }
+}
+
+fn levels(useful: [f64; 3]) -> [Measurement; 3] {
+    useful.map(|useful| Measurement::Level(Level { offered: 1000.0, begun: 1000.0, useful }))
+}
+
+#[test]
+fn useful_work_at_the_last_level_is_compared_with_the_peak() {
+    assert_eq!(Overloaded::new().found_with(levels([50.0, 100.0, 80.0])), NOTHING);
+    assert_eq!(Overloaded::new().found_with(levels([50.0, 100.0, 79.0])), ["collapse"]);
+    assert_eq!(Overloaded::new().found_with(levels([0.0; 3])), ["collapse"]);
+}
+
+#[test]
+fn a_whole_fleet_must_return_in_time() {
+    let found = |served, seconds| {
+        let fleet = Measurement::Return { devices: 100, served, took: seconds * SECOND, patient: 20 * SECOND };
+        Overloaded::new().found_with([fleet])
+    };
+    assert_eq!(found(100, 30), NOTHING);
+    assert_eq!(found(100, 31), ["slow-return"]);
+    assert_eq!(found(99, 10), ["slow-return"]);
+}
+
+#[test]
+fn one_in_a_hundred_of_the_quiet_tenants_pubacks_may_be_late_or_a_refusal() {
+    for (seconds, code) in [(2, 0), (0, 0x97)] {
+        let mut run = Overloaded::new();
+        run.answer_after(seconds, code);
+        assert_eq!(run.script.found(P16), NOTHING);
+        run.answer_after(seconds, code);
+        assert_eq!(run.script.found(P16), ["quiet-slow"]);
+    }
+}
+
+#[test]
+fn a_run_without_a_quiet_tenant_does_not_pass() {
+    let mut script = Script::new();
+    script.fault("overload-cpu", &[1], Effect::Unreliable);
+    assert_eq!(script.wait(10).found(P16), ["quiet-slow"]);
+}
+
+#[test]
+fn only_the_quiet_tenant_must_stay_connected() {
+    let Overloaded { mut script, fault, quiet } = Overloaded::new();
+    let other = script.connect("queue-device-0", 1);
+    assert_eq!(script.close(other).found(P16), NOTHING);
+    assert_eq!(script.clone().close(quiet).found(P16), ["quiet-disconnected"]);
+    assert_eq!(script.add(Event::Healed { fault }).close(quiet).found(P16), NOTHING);
+}
+
+#[test]
+fn latency_must_be_as_usual_after_five_seconds() {
+    let found = |took, gave_up| Overloaded::new().found_with([Measurement::Recovery { took, gave_up }]);
+    assert_eq!(found(5 * SECOND, false), NOTHING);
+    assert_eq!(found(6 * SECOND, false), ["slow-recovery"]);
+    assert_eq!(found(SECOND, true), ["slow-recovery"]);
+}
+
+#[test]
+fn another_fault_excuses_a_lost_lease_but_no_exit_and_no_lost_message() {
+    let losses =
+        |count| [Measurement::LeasesLost(count as u64), Measurement::Audit { acknowledged: 9, missing: count }];
+    let with_exit = || {
+        let mut run = Overloaded::new();
+        run.script.add(Event::Exited { node: 2, status: "signal: 9".to_owned() });
+        run
+    };
+    assert_eq!(Overloaded::new().found_with(losses(0)), NOTHING);
+    assert_eq!(with_exit().found_with(losses(1)), ["lease", "exit", "missing"]);
+    let mut mixed = with_exit();
+    mixed.script.fault("partition-one", &[1], Effect::CutOff);
+    assert_eq!(mixed.found_with(losses(1)), ["exit", "missing"]);
+}

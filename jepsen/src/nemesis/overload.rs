@@ -1,0 +1,67 @@
+//! Overload as a fault: a tenant of its own, with default limits, loads the throttled cluster.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use rookery_check::history::overload::{Level, Measurement};
+use rookery_check::history::{Effect, Event};
+
+use super::{Hit, Nemesis};
+use crate::cluster::{MQTT_PORT, until};
+use crate::hosts::Host;
+use crate::overload::{Experiment, HOLD, Load, Target};
+use crate::workloads::{Env, Stage};
+
+const LEASES_LOST: &str = "rookery_lease_lapsed_total ";
+const METRICS_TIMEOUT: Duration = Duration::from_secs(10);
+
+impl Nemesis<'_> {
+    pub(super) async fn overload(&self, kind: &str, load: Load) -> Result<()> {
+        let hosts = &self.cluster.hosts;
+        let mut tenant = Stage::new(Env { home: self.plan.home, ..Env::new(self.history, hosts, self.plan.seed) });
+        let password = tenant.default_broker("noisy").await?.shared_password().await?;
+        let nodes = hosts.nodes();
+        let addresses = nodes.iter().map(|node| (self.cluster.network.address(*node), MQTT_PORT).into());
+        let target = Target { nodes: addresses.collect(), password };
+        let before = self.leases_lost().await?;
+
+        let fault = self.begin(kind, Hit { nodes, effect: Effect::Unreliable, detail: String::new() });
+        let record = |measurement| {
+            if let Measurement::Level(Level { offered, begun, useful }) = measurement {
+                eprintln!("{:10}offered {offered:.0}/s, begun {begun:.0}/s, useful {useful:.0}/s", "");
+            }
+            self.history.record(Event::Measured { fault, measurement });
+        };
+        let experiment = Experiment {
+            load,
+            scale: self.plan.scale,
+            hold: self.plan.hold.unwrap_or(HOLD),
+            target: &target,
+            cgroups: &self.cluster.cgroups(),
+            record: &record,
+            peak: &self.peak,
+        };
+        experiment.run().await?;
+        self.end(fault);
+        // A node that has restarted counts from 0.
+        let lost = self.leases_lost().await?.into_iter().zip(before).map(|(now, before)| now.saturating_sub(before));
+        record(Measurement::LeasesLost(lost.sum()));
+        tenant.clear_up().await
+    }
+
+    /// How often each member's lease has expired.
+    async fn leases_lost(&self) -> Result<Vec<u64>> {
+        let mut counts = Vec::new();
+        for host in self.cluster.hosts.all() {
+            let read = async || leases_lost(&host).await.ok_or_else(|| format!("no {}", LEASES_LOST.trim_end()));
+            counts.push(until(&format!("read the metrics of node {}", host.node), read).await?);
+        }
+        Ok(counts)
+    }
+}
+
+async fn leases_lost(host: &Host) -> Option<u64> {
+    let request = host.http.get(host.monitor.as_ref()?.join("/metrics").ok()?).timeout(METRICS_TIMEOUT);
+    let page = request.send().await.ok()?.text().await.ok()?;
+    page.lines().find_map(|line| line.strip_prefix(LEASES_LOST)?.parse().ok())
+}

@@ -1,0 +1,120 @@
+//! The MQTT 5 connections of a load. Unlike the workloads' client, they record nothing, and have no timeouts.
+
+use std::future::poll_fn;
+use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::{Buf, Bytes, BytesMut};
+use socket2::SockRef;
+use tokio::net::{TcpSocket, TcpStream};
+
+use crate::mqtt::wire::{self, Connect, Packet, Publish, Version};
+
+/// Longer than any connection of a load is idle, so that none needs pings.
+const KEEP_ALIVE_S: u16 = 3600;
+const READ_BYTES: usize = 1024;
+
+/// The broker that gets the load.
+pub struct Target {
+    pub nodes: Vec<SocketAddr>,
+    /// It admits every client ID. Empty for a broker that wants no login.
+    pub password: String,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Profile {
+    Clean,
+    Session,
+    /// A session, and a retained will.
+    Device,
+    /// A session, on a line whose buffers take only a small part of a large message.
+    SlowLine,
+}
+
+impl Target {
+    /// Connects to the node at this place in the list, which repeats, and waits for a successful CONNACK.
+    pub async fn connect(&self, place: usize, client: &str, profile: Profile) -> io::Result<Connection> {
+        let socket = TcpSocket::new_v4()?;
+        let options = SockRef::from(&socket);
+        options.set_tcp_nodelay(true)?;
+        // A reset leaves no port in TIME_WAIT, and no unsent load in the kernel.
+        options.set_linger(Some(Duration::ZERO))?;
+        if profile == Profile::SlowLine {
+            options.set_recv_buffer_size(4096)?;
+            options.set_tcp_mss(1400)?;
+        }
+        let stream = socket.connect(self.nodes[place % self.nodes.len()]).await?;
+        let connect = Connect {
+            client,
+            token: &self.password,
+            persistent: profile != Profile::Clean,
+            keep_alive: KEEP_ALIVE_S,
+            will: (profile == Profile::Device).then(|| (format!("state/{client}"), Bytes::from_static(b"offline"))),
+        };
+        let output = wire::connect(Version::V5, connect).expect("a load makes only valid packets");
+        let mut connection = Connection { stream, input: BytesMut::new(), output };
+        connection.confirmed().await?;
+        Ok(connection)
+    }
+}
+
+pub struct Connection {
+    stream: TcpStream,
+    input: BytesMut,
+    output: BytesMut,
+}
+
+impl Connection {
+    /// Queues a packet. It is written while the client waits in [`Connection::receive`].
+    pub fn send(&mut self, packet: Packet) {
+        wire::write(Version::V5, packet, &mut self.output).expect("a load makes only valid packets");
+    }
+
+    /// Queues a message of QoS 1.
+    pub fn publish(&mut self, id: u16, topic: String, payload: Bytes, retain: bool) {
+        self.send(Packet::Publish(Publish { id, topic, payload, qos: 1, retain, dup: false }));
+    }
+
+    /// The next packet. It may be cancelled at any time.
+    pub async fn receive(&mut self) -> io::Result<Packet> {
+        loop {
+            match wire::read(Version::V5, &mut self.input).map_err(|_| ErrorKind::InvalidData)? {
+                Some(Packet::Disconnect(_)) => return Err(ErrorKind::ConnectionAborted.into()),
+                Some(packet) => return Ok(packet),
+                None => poll_fn(|cx| self.poll_exchange(cx)).await?,
+            }
+        }
+    }
+
+    /// Waits for the next CONNACK, SUBACK or PUBACK. A refusal is an error.
+    pub async fn confirmed(&mut self) -> io::Result<()> {
+        loop {
+            if let Packet::Connack { code, .. } | Packet::Suback(_, code) | Packet::Puback(_, code) =
+                self.receive().await?
+            {
+                return if code < 0x80 { Ok(()) } else { Err(io::Error::other(format!("refused with {code:#04X}"))) };
+            }
+        }
+    }
+
+    /// Writes what it can, and reads some bytes.
+    fn poll_exchange(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while !self.output.is_empty() && self.stream.poll_write_ready(cx)?.is_ready() {
+            match self.stream.try_write(&self.output) {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+                written => self.output.advance(written?),
+            }
+        }
+        loop {
+            ready!(self.stream.poll_read_ready(cx))?;
+            self.input.reserve(READ_BYTES);
+            match self.stream.try_read_buf(&mut self.input) {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+                Ok(0) => return Poll::Ready(Err(ErrorKind::UnexpectedEof.into())),
+                read => return Poll::Ready(read.map(drop)),
+            }
+        }
+    }
+}

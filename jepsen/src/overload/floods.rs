@@ -1,0 +1,201 @@
+//! Loads of a few connections with many requests in flight, and the search for their acknowledged messages.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::time::Duration;
+
+use anyhow::Result;
+use futures_util::future::join_all;
+use rookery_check::history::overload::Measurement;
+use tokio::time::timeout;
+
+use super::connection::{Connection, Profile, Target};
+use super::demand::{Demand, Operation};
+use super::{Experiment, PATIENT, back_off, noise, prepare, with_clients};
+use crate::mqtt::wire::Packet;
+
+const CLIENTS: usize = 60;
+/// The most unanswered requests of a client.
+const WINDOW: usize = 100;
+/// The requests in flight, of all clients together, while the capacity is measured.
+const MODERATE: usize = 240;
+/// How many retained topics each client overwrites in turn.
+const TOPICS: u64 = 100;
+/// The default limits of a queue. A full queue drops messages that are acknowledged.
+const QUEUE_MESSAGES: usize = 10_000;
+const QUEUE_BYTES: usize = 16 << 20;
+/// More than a queue counts for a message besides its payload.
+const OVERHEAD_BYTES: usize = 256;
+/// A message that has not come after this time is lost.
+const AUDIT_TIMEOUT: Duration = Duration::from_secs(90);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Request {
+    /// A persistent session subscribes to a new filter, and unsubscribes from the one before.
+    Subscribe,
+    /// A message for an offline session.
+    Queued,
+    Retained,
+}
+
+/// One client of a flood. It numbers its requests from 1.
+struct Flooder<'a> {
+    target: &'a Target,
+    place: usize,
+    request: Request,
+    padding: &'a [u8],
+    sent: u64,
+    /// The acknowledged messages that the broker must still have.
+    owed: BTreeSet<u64>,
+}
+
+impl Flooder<'_> {
+    async fn run(&mut self, demand: &Demand) {
+        loop {
+            let _closed = self.flood(demand).await;
+            back_off().await;
+        }
+    }
+
+    async fn flood(&mut self, demand: &Demand) -> io::Result<()> {
+        let profile = if self.request == Request::Subscribe { Profile::Session } else { Profile::Clean };
+        let client = format!("flooder-{}", self.place);
+        let mut connection = timeout(PATIENT, self.target.connect(self.place, &client, profile)).await??;
+        let mut in_flight: BTreeMap<u16, (u64, Operation<'_>)> = BTreeMap::new();
+        loop {
+            tokio::select! {
+                biased;
+                packet = connection.receive() => {
+                    if let Packet::Puback(id, code) | Packet::Suback(id, code) = packet?
+                        && let Some((number, operation)) = in_flight.remove(&id)
+                        && code < 0x80
+                    {
+                        operation.succeed();
+                        self.acknowledged(number);
+                    }
+                }
+                first = demand.next(), if in_flight.len() < WINDOW => {
+                    let operations = std::iter::once(first).chain(std::iter::from_fn(|| demand.try_next()));
+                    for operation in operations.take(WINDOW - in_flight.len()) {
+                        let id = self.send(&mut connection);
+                        in_flight.insert(id, (self.sent, operation));
+                    }
+                }
+            }
+        }
+    }
+
+    /// Queues the next request, and returns its packet identifier.
+    fn send(&mut self, connection: &mut Connection) -> u16 {
+        self.sent += 1;
+        let id = (self.sent % 30_000 * 2 + 1) as u16;
+        let topic = |last: u64| format!("flood/{}/{last}", self.place);
+        if self.request == Request::Subscribe {
+            connection.send(Packet::Subscribe(id, topic(self.sent), 1));
+            connection.send(Packet::Unsubscribe(id + 1, topic(self.sent - 1)));
+        } else {
+            let payload = [&self.sent.to_be_bytes(), self.padding].concat();
+            connection.publish(id, topic(self.sent % TOPICS), payload.into(), self.request == Request::Retained);
+        }
+        id
+    }
+
+    fn acknowledged(&mut self, number: u64) {
+        let is_owed = match self.request {
+            Request::Subscribe => false,
+            Request::Queued => {
+                number as usize <= QUEUE_MESSAGES.min(QUEUE_BYTES / (self.padding.len() + OVERHEAD_BYTES))
+            }
+            Request::Retained => true,
+        };
+        if is_owed {
+            self.owed.insert(number);
+        }
+    }
+
+    fn found(&mut self, number: u64) {
+        self.owed.remove(&number);
+        if self.request == Request::Retained {
+            for replaced in (number % TOPICS..number).step_by(TOPICS as usize) {
+                self.owed.remove(&replaced);
+            }
+        }
+    }
+
+    /// Reads messages until none is owed.
+    async fn audit(&mut self) {
+        while !self.owed.is_empty() && self.read_back().await.is_err() {
+            back_off().await;
+        }
+    }
+
+    async fn read_back(&mut self) -> io::Result<()> {
+        let mut connection = subscriber(self.target, self.place).await?;
+        while !self.owed.is_empty() {
+            if let Packet::Publish(message) = timeout(PATIENT, connection.receive()).await?? {
+                connection.send(Packet::Puback(message.id, 0));
+                self.found(message.payload.first_chunk().copied().map_or(0, u64::from_be_bytes));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Connects the session that gets the messages of one flooder, and queues its SUBSCRIBE.
+async fn subscriber(target: &Target, place: usize) -> io::Result<Connection> {
+    let mut connection = target.connect(place, &format!("subscriber-{place}"), Profile::Session).await?;
+    connection.send(Packet::Subscribe(1, format!("flood/{place}/+"), 1));
+    Ok(connection)
+}
+
+impl Experiment<'_> {
+    pub(super) async fn flood(&self, request: Request, payload_bytes: usize) -> Result<()> {
+        let target = self.target;
+        if request == Request::Queued {
+            let subscribe = async |place| subscriber(target, place).await?.confirmed().await;
+            prepare("a flood's subscribers get their sessions", CLIENTS, subscribe).await?;
+        }
+        let padding = &noise(payload_bytes.saturating_sub(size_of::<u64>()));
+        let mut flooders: Vec<_> = (0..CLIENTS)
+            .map(|place| Flooder { target, place, request, padding, sent: 0, owed: BTreeSet::new() })
+            .collect();
+        let demand = Demand::none();
+        let ramp = async {
+            let usual = self.throttle().await?;
+            self.ramp(&demand, MODERATE).await;
+            anyhow::Ok(usual)
+        };
+        let usual = with_clients(flooders.iter_mut().map(|flooder| flooder.run(&demand)), ramp).await?;
+        self.recover(usual).await?;
+        if request != Request::Subscribe {
+            let owed = |flooders: &[Flooder<'_>]| flooders.iter().map(|flooder| flooder.owed.len()).sum();
+            let acknowledged = owed(&flooders);
+            let _ = timeout(AUDIT_TIMEOUT, join_all(flooders.iter_mut().map(Flooder::audit))).await;
+            (self.record)(Measurement::Audit { acknowledged, missing: owed(&flooders) });
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn missing(request: Request, acknowledged: &[u64], found: &[u64]) -> Vec<u64> {
+        let target = &Target { nodes: Vec::new(), password: String::new() };
+        let mut flooder = Flooder { target, place: 0, request, padding: &[], sent: 0, owed: BTreeSet::new() };
+        acknowledged.iter().for_each(|number| flooder.acknowledged(*number));
+        found.iter().for_each(|number| flooder.found(*number));
+        flooder.owed.into_iter().collect()
+    }
+
+    #[test]
+    fn a_queue_owes_each_message_that_fits() {
+        assert_eq!(missing(Request::Queued, &[1, 101, 10_000, 10_001], &[101]), [1, 10_000]);
+    }
+
+    #[test]
+    fn a_retained_message_stands_only_for_earlier_ones_of_its_topic() {
+        assert_eq!(missing(Request::Retained, &[1, 2, 101, 301], &[201]), [2, 301]);
+    }
+}
