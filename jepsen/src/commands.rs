@@ -8,7 +8,7 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 use rookery_check::history::{Entry, Event, Setup};
-use rookery_check::{Known, Outcome, Verdict};
+use rookery_check::{Known, Outcome, Verdict, trials};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde::Deserialize;
 
@@ -18,6 +18,7 @@ use crate::nemesis::{FAULTS, Fault};
 use crate::options::{Home, Plan, Programs, RunOptions, quoted};
 use crate::recorder::{self, HISTORY, Recorder};
 use crate::report;
+use crate::report::overload::Curve;
 use crate::run::{self, Target};
 
 /// The memory that a node may use without sessions, and for each session of the cluster.
@@ -122,8 +123,8 @@ pub fn run(options: &RunOptions, judging: &Judging, out: Option<PathBuf>) -> Res
     let mut can = abilities();
     let plan = options.plan(options.seed.unwrap_or_else(|| rand::random::<u32>().into()), &mut can)?;
     let (target, program) = target(options, &plan, can)?;
-    let overloading = if plan.has(Fault::is_overload) { plan.scale.devices().max(plan.scale.readers()) } else { 0 };
-    allow_connections(plan.all_sessions() + overloading as u64)?;
+    let overloading = if plan.has(Fault::is_overload) { plan.scale.connections() } else { 0 };
+    allow_connections(plan.all_sessions() + overloading)?;
 
     let folder = new_folder(out, "run")?;
     let words = plan.arguments.iter().map(|word| quoted(word)).chain(judging.strict.then(|| "--strict".to_owned()));
@@ -143,8 +144,29 @@ pub fn run(options: &RunOptions, judging: &Judging, out: Option<PathBuf>) -> Res
     Ok(or_harness_failure(history.finish().and_then(|entries| judge(&entries, judging, &folder))))
 }
 
+/// The history in a run's folder, or else the path itself.
+fn history_at(path: &Path) -> PathBuf {
+    if path.is_dir() { path.join(HISTORY) } else { path.to_owned() }
+}
+
+pub fn plot(paths: &[PathBuf]) -> Result<Outcome> {
+    let mut all = Vec::new();
+    for path in paths {
+        let entries = recorder::read(&history_at(path))?;
+        if let Event::Begin(setup) = &entries[0].event {
+            all.extend(trials(&entries).into_iter().map(|trial| (setup.program.clone(), trial)));
+        }
+    }
+    let curves: Vec<_> =
+        all.iter().map(|(broker, trial)| Curve { load: &trial.fault, broker, levels: &trial.levels }).collect();
+    let svg = report::overload::plot(&curves);
+    ensure!(!svg.is_empty(), "none of these runs has measured useful work under a rising load");
+    print!("{svg}");
+    Ok(Outcome::Ok)
+}
+
 pub fn check(path: &Path, judging: &Judging) -> Result<Outcome> {
-    let file = if path.is_dir() { path.join(HISTORY) } else { path.to_owned() };
+    let file = history_at(path);
     let entries = recorder::read(&file)?;
     Ok(or_harness_failure(judge(&entries, judging, file.parent().unwrap_or(path))))
 }

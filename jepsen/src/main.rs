@@ -11,6 +11,7 @@ mod mqtt;
 mod nemesis;
 mod options;
 mod overload;
+mod peer;
 mod recorder;
 mod report;
 mod run;
@@ -26,6 +27,7 @@ use rookery_check::Outcome;
 
 use self::commands::Judging;
 use self::options::RunOptions;
+use self::peer::PeerOptions;
 use self::suites::{Batch, OverloadOptions, SweepOptions};
 
 /// Breaks real clusters of Rookery, and checks that they keep their promises.
@@ -53,6 +55,14 @@ enum Command {
     Sweep(SweepOptions),
     /// Offers small nodes ten times the work that they can do, and prints a table of what they still did
     Overload(OverloadOptions),
+    /// Puts another MQTT broker under the same overload
+    Peer(PeerOptions),
+    /// Prints an SVG of useful work against offered load, with a curve for each of these runs
+    Plot {
+        /// The folders of runs, or their histories
+        #[arg(required = true)]
+        paths: Vec<PathBuf>,
+    },
     /// Judges a stored history again, and writes its verdict and report beside it
     Check {
         /// The folder of a run, or its history
@@ -70,7 +80,7 @@ enum Command {
     Known(Batch),
     /// Two short runs with five nodes
     Quick(Batch),
-    /// The known violations, the mutants, hubs and a sweep, for two hours in all
+    /// The known violations, the mutants, hubs, overload and a sweep, for two hours in all
     Nightly(Batch),
 }
 
@@ -81,6 +91,8 @@ fn main() -> ExitCode {
         Command::Run { out, judging, options } => commands::run(&options, &judging, out),
         Command::Sweep(options) => suites::sweep(&options),
         Command::Overload(options) => suites::overload(&options),
+        Command::Peer(options) => peer::run(&options),
+        Command::Plot { paths } => commands::plot(&paths),
         Command::Check { path, judging } => commands::check(&path, &judging),
         Command::Doctor => Ok(commands::doctor()),
         Command::Clean => Ok(commands::clean()),

@@ -122,7 +122,7 @@ pub struct RunOptions {
     #[arg(long, default_value_t = 60, value_parser = value_parser!(u64).range(1..=3600))]
     pub time: u64,
     /// Seconds that each fault lasts [default: 0.3 to 24, by the seed; 20 for the highest load of an overload]
-    #[arg(long, value_parser = value_parser!(u64).range(0..=600))]
+    #[arg(long, value_parser = value_parser!(u64).range(0..=3600))]
     pub hold: Option<u64>,
     /// Messages a second for each workload [default: 400 for all together, at most 200 each; 1 with overload]
     #[arg(long, value_parser = value_parser!(u64).range(1..=10_000))]

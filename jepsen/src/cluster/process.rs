@@ -13,11 +13,11 @@ use rookery_check::history::{Event, Node};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::{Cluster, MQTT_PORT, StepFailed, WEBSOCKET_PORT, until};
-use crate::machine::blocking;
 use crate::machine::cgroup::Cgroup;
 use crate::machine::clock::Clock;
 use crate::machine::disk::Disk;
 use crate::machine::links::{self, CLIENTS};
+use crate::machine::{blocking, memory_mib};
 
 /// The variable that chooses the mutant of a program that was built with the feature `mutants`.
 const MUTANT: &str = "CHAOS_MUTANT";
@@ -233,10 +233,4 @@ impl Cluster {
             }
         }
     }
-}
-
-fn memory_mib(pid: u32) -> Option<u64> {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-    let kib = status.lines().find_map(|line| line.strip_prefix("RssAnon:"))?.split_whitespace().next()?;
-    Some(kib.parse::<u64>().ok()? / 1024)
 }

@@ -9,7 +9,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use rustix::fs::{major, minor};
+use rookery_check::history::overload::Usage;
+use rustix::fs::{major, minor, statvfs};
 use rustix::process::{Pid, Signal, kill_process};
 
 const ROOT: &str = "/sys/fs/cgroup";
@@ -124,6 +125,17 @@ impl Cgroup {
         command.args(["-ec", ENTER, "sh"]).args([&self.cpu, &self.memory, &self.io]);
         command.arg(inner.get_program()).args(inner.get_args());
         command
+    }
+
+    /// What its processes and its disk use. `None` if a process ends meanwhile, or the disk has no power.
+    pub fn usage(&self) -> Option<Usage> {
+        let disk = statvfs(&self.disk).ok()?;
+        let mut usage = Usage { disk_mib: ((disk.f_blocks - disk.f_bfree) * disk.f_frsize) >> 20, ..Usage::default() };
+        for pid in fs::read_to_string(self.memory.join("cgroup.procs")).ok()?.lines() {
+            usage.memory_mib += super::memory_mib(pid.parse().ok()?)?;
+            usage.files += fs::read_dir(format!("/proc/{pid}/fd")).ok()?.count() as u64;
+        }
+        Some(usage)
     }
 
     pub fn throttle(&self, throttle: Throttle) -> Result<()> {

@@ -128,7 +128,7 @@ impl Client {
             (topic, payload(message, 0))
         });
         let version = if self.options.v311 { Version::V311 } else { Version::V5 };
-        let connect = Connect { client: &self.id, token: &self.token, persistent, keep_alive, will };
+        let connect = Connect { client: &self.id, token: Some(&self.token), persistent, keep_alive, will };
         let connect = wire::connect(version, connect).expect("the client makes only valid packets");
         match Link::dial(host, version, connect, self.options.ping_after).await {
             Ok(link) => self.link = Some((conn, node, link)),

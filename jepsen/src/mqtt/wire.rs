@@ -43,7 +43,8 @@ pub enum Packet {
 
 pub struct Connect<'a> {
     pub client: &'a str,
-    pub token: &'a str,
+    /// Without one, there is no user name either.
+    pub token: Option<&'a str>,
     pub persistent: bool,
     pub keep_alive: u16,
     /// The topic and payload of a retained will of QoS 1.
@@ -58,7 +59,7 @@ pub fn connect(version: Version, connect: Connect<'_>) -> Result<BytesMut, Error
         ($v:ident) => {{
             let mut packet = $v::Connect::new(connect.client);
             (packet.keep_alive, packet.clean_session) = (connect.keep_alive, !connect.persistent);
-            packet.login = Some($v::Login::new(connect.client, connect.token));
+            packet.login = connect.token.map(|token| $v::Login::new(connect.client, token));
             packet.last_will = connect.will.map(|(topic, will)| $v::LastWill::new(topic, will, QoS::AtLeastOnce, true));
             packet
         }};

@@ -95,7 +95,7 @@ const fn overload(name: &'static str, load: Load) -> Fault {
     Fault { name, action: Action::Overload(load) }
 }
 
-pub const FAULTS: [Fault; 50] = [
+pub const FAULTS: [Fault; 51] = [
     lasting("kill-one", Lasting::Kill(Share::One)),
     lasting("kill-minority", Lasting::Kill(Share::Minority)),
     lasting("kill-all", Lasting::Kill(Share::All)),
@@ -144,6 +144,7 @@ pub const FAULTS: [Fault; 50] = [
     overload("overload-retained", Load::Retained),
     overload("overload-bulk", Load::Bulk),
     overload("overload-readers", Load::Readers),
+    overload("overload-churn", Load::Churn),
     overload("overload-cpu", Load::Cpu),
     overload("overload-disk", Load::Disk),
 ];

@@ -22,7 +22,7 @@ impl Nemesis<'_> {
         let password = tenant.default_broker("noisy").await?.shared_password().await?;
         let nodes = hosts.nodes();
         let addresses = nodes.iter().map(|node| (self.cluster.network.address(*node), MQTT_PORT).into());
-        let target = Target { nodes: addresses.collect(), password };
+        let target = Target { nodes: addresses.collect(), password: Some(password) };
         let before = self.leases_lost().await?;
 
         let fault = self.begin(kind, Hit { nodes, effect: Effect::Unreliable, detail: String::new() });

@@ -19,8 +19,8 @@ const READ_BYTES: usize = 1024;
 /// The broker that gets the load.
 pub struct Target {
     pub nodes: Vec<SocketAddr>,
-    /// It admits every client ID. Empty for a broker that wants no login.
-    pub password: String,
+    /// It admits every client ID. `None` for a broker that wants no login.
+    pub password: Option<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -48,7 +48,7 @@ impl Target {
         let stream = socket.connect(self.nodes[place % self.nodes.len()]).await?;
         let connect = Connect {
             client,
-            token: &self.password,
+            token: self.password.as_deref(),
             persistent: profile != Profile::Clean,
             keep_alive: KEEP_ALIVE_S,
             will: (profile == Profile::Device).then(|| (format!("state/{client}"), Bytes::from_static(b"offline"))),
@@ -88,13 +88,19 @@ impl Connection {
         }
     }
 
-    /// Waits for the next CONNACK, SUBACK or PUBACK. A refusal is an error.
+    /// Waits for the next CONNACK, SUBACK or PUBACK, and acknowledges messages meanwhile. A refusal is an error.
     pub async fn confirmed(&mut self) -> io::Result<()> {
         loop {
-            if let Packet::Connack { code, .. } | Packet::Suback(_, code) | Packet::Puback(_, code) =
-                self.receive().await?
-            {
-                return if code < 0x80 { Ok(()) } else { Err(io::Error::other(format!("refused with {code:#04X}"))) };
+            match self.receive().await? {
+                Packet::Connack { code, .. } | Packet::Suback(_, code) | Packet::Puback(_, code) => {
+                    return if code < 0x80 {
+                        Ok(())
+                    } else {
+                        Err(io::Error::other(format!("refused with {code:#04X}")))
+                    };
+                }
+                Packet::Publish(message) if message.qos == 1 => self.send(Packet::Puback(message.id, 0)),
+                _ => {}
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Loads of a few connections with many requests in flight, and the search for their acknowledged messages.
+//! Loads of lasting connections with many requests in flight, and the search for their acknowledged messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -14,9 +14,10 @@ use super::demand::{Demand, Operation};
 use super::{Experiment, PATIENT, back_off, noise, prepare, with_clients};
 use crate::mqtt::wire::Packet;
 
-const CLIENTS: usize = 60;
+const PUBLISHERS: usize = 60;
 /// The most unanswered requests of a client.
-const WINDOW: usize = 100;
+const PUBLISH_WINDOW: usize = 100;
+const SUBSCRIBE_WINDOW: usize = 4;
 /// The requests in flight, of all clients together, while the capacity is measured.
 const MODERATE: usize = 240;
 /// How many retained topics each client overwrites in turn.
@@ -50,17 +51,23 @@ struct Flooder<'a> {
 }
 
 impl Flooder<'_> {
-    async fn run(&mut self, demand: &Demand) {
+    async fn connect(&self) -> io::Result<Connection> {
+        let profile = if self.request == Request::Subscribe { Profile::Session } else { Profile::Clean };
+        timeout(PATIENT, self.target.connect(self.place, &format!("flooder-{}", self.place), profile)).await?
+    }
+
+    async fn run(&mut self, first: Connection, demand: &Demand) {
+        let _closed = self.flood(first, demand).await;
         loop {
-            let _closed = self.flood(demand).await;
             back_off().await;
+            if let Ok(connection) = self.connect().await {
+                let _closed = self.flood(connection, demand).await;
+            }
         }
     }
 
-    async fn flood(&mut self, demand: &Demand) -> io::Result<()> {
-        let profile = if self.request == Request::Subscribe { Profile::Session } else { Profile::Clean };
-        let client = format!("flooder-{}", self.place);
-        let mut connection = timeout(PATIENT, self.target.connect(self.place, &client, profile)).await??;
+    async fn flood(&mut self, mut connection: Connection, demand: &Demand) -> io::Result<()> {
+        let window = if self.request == Request::Subscribe { SUBSCRIBE_WINDOW } else { PUBLISH_WINDOW };
         let mut in_flight: BTreeMap<u16, (u64, Operation<'_>)> = BTreeMap::new();
         loop {
             tokio::select! {
@@ -74,9 +81,9 @@ impl Flooder<'_> {
                         self.acknowledged(number);
                     }
                 }
-                first = demand.next(), if in_flight.len() < WINDOW => {
+                first = demand.next(), if in_flight.len() < window => {
                     let operations = std::iter::once(first).chain(std::iter::from_fn(|| demand.try_next()));
-                    for operation in operations.take(WINDOW - in_flight.len()) {
+                    for operation in operations.take(window - in_flight.len()) {
                         let id = self.send(&mut connection);
                         in_flight.insert(id, (self.sent, operation));
                     }
@@ -153,19 +160,24 @@ impl Experiment<'_> {
         let target = self.target;
         if request == Request::Queued {
             let subscribe = async |place| subscriber(target, place).await?.confirmed().await;
-            prepare("a flood's subscribers get their sessions", CLIENTS, subscribe).await?;
+            prepare("a flood's subscribers get their sessions", PUBLISHERS, subscribe).await?;
         }
         let padding = &noise(payload_bytes.saturating_sub(size_of::<u64>()));
-        let mut flooders: Vec<_> = (0..CLIENTS)
+        // A connection's SUBSCRIBEs are served one at a time, so only many connections can overload a node with them.
+        let clients = if request == Request::Subscribe { self.scale.devices().div_ceil(2) } else { PUBLISHERS };
+        let mut flooders: Vec<_> = (0..clients)
             .map(|place| Flooder { target, place, request, padding, sent: 0, owed: BTreeSet::new() })
             .collect();
+        let connections =
+            prepare("a flood's clients connect", clients, async |place| flooders[place].connect().await).await?;
         let demand = Demand::none();
         let ramp = async {
             let usual = self.throttle().await?;
             self.ramp(&demand, MODERATE).await;
             anyhow::Ok(usual)
         };
-        let usual = with_clients(flooders.iter_mut().map(|flooder| flooder.run(&demand)), ramp).await?;
+        let running = flooders.iter_mut().zip(connections).map(|(flooder, first)| flooder.run(first, &demand));
+        let usual = with_clients(running, ramp).await?;
         self.recover(usual).await?;
         if request != Request::Subscribe {
             let owed = |flooders: &[Flooder<'_>]| flooders.iter().map(|flooder| flooder.owed.len()).sum();
@@ -182,7 +194,7 @@ mod tests {
     use super::*;
 
     fn missing(request: Request, acknowledged: &[u64], found: &[u64]) -> Vec<u64> {
-        let target = &Target { nodes: Vec::new(), password: String::new() };
+        let target = &Target { nodes: Vec::new(), password: None };
         let mut flooder = Flooder { target, place: 0, request, padding: &[], sent: 0, owed: BTreeSet::new() };
         acknowledged.iter().for_each(|number| flooder.acknowledged(*number));
         found.iter().for_each(|number| flooder.found(*number));

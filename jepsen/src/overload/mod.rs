@@ -3,6 +3,7 @@
 //! Each load prepares its sessions at full speed, throttles the nodes, measures their capacity, and then exceeds it.
 //! It uses only MQTT and cgroups, so the broker need not be Rookery.
 
+mod churn;
 mod connection;
 mod demand;
 mod devices;
@@ -69,6 +70,8 @@ pub enum Load {
     Bulk,
     /// slow subscribers of a retained message of 1 MB
     Readers,
+    /// clients come and go for the time of --hold, and the nodes must not grow
+    Churn,
     /// only the CPU quota
     Cpu,
     /// only slow disks
@@ -106,6 +109,7 @@ impl Experiment<'_> {
                 Load::Retained => self.flood(Request::Retained, 1000).await,
                 Load::Bulk => self.flood(Request::Queued, 16_000).await,
                 Load::Readers => self.readers().await,
+                Load::Churn => self.churn().await,
                 Load::Cpu | Load::Disk => {
                     self.throttle().await?;
                     self.peak.notify_one();

@@ -22,7 +22,7 @@ pub struct Scale {
     /// The memory limit of each node [default: 1024]
     #[arg(long, value_name = "MIB", value_parser = value_parser!(u64).range(64..=16_384))]
     memory_mib: Option<u64>,
-    /// The size of the fleet for connects and storm [default: 8000]
+    /// The size of the fleet for connects and storm. Subscribes has half as many [default: 8000]
     #[arg(long, value_parser = value_parser!(u32).range(1..=25_000))]
     devices: Option<u32>,
 }
@@ -52,6 +52,11 @@ impl Scale {
     /// So many slow readers that a node cannot hold a megabyte for each.
     pub fn readers(&self) -> usize {
         self.memory_mib() as usize * 3 / 2
+    }
+
+    /// The most connections of any load.
+    pub fn connections(&self) -> u64 {
+        self.devices().max(self.readers()) as u64
     }
 
     /// The options that were given, as arguments.

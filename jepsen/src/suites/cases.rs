@@ -36,6 +36,13 @@ const HUBS: [&str; 5] = [
     "--faults kill,stop,pause,partition --regions 1 --sessions 1000",
 ];
 
+/// Kills and partitions at the height of an overload.
+const MIXED_OVERLOAD: [&str; 4] = [
+    "--faults overload-storm+kill-one --nodes 3 --regions 1",
+    "--faults overload-bulk+kill-all --nodes 3 --regions 1",
+    "--faults overload-retained+partition-one --nodes 3 --regions 1",
+    "--faults overload-queued+partition-region --nodes 5 --regions 3",
+];
 const OVERLOAD_SHAPE: &str = "--workload quiet --start formed --sessions 1 --time 1 --seed 1";
 
 /// A sweep begins with five nodes in three regions, formed or grown. Each fault lasts long enough for the cluster to have
@@ -118,6 +125,12 @@ pub fn overload(loads: &[Load], options: &str) -> impl Iterator<Item = Case> {
     loads.iter().map(move |load| Case::ok(format!("--faults overload-{} {options} {OVERLOAD_SHAPE}", load.name())))
 }
 
+pub fn mixed_overload() -> impl Iterator<Item = Case> {
+    MIXED_OVERLOAD
+        .into_iter()
+        .map(|run| Case::ok(format!("{run} --workload qos2,retained,will --hold 12 {OVERLOAD_SHAPE}")))
+}
+
 /// Runs without end. In each round, all workloads meet each fault alone. From the second round on, the seed chooses the
 /// shape, and each run is followed by a mix of a few workloads and faults.
 pub fn sweep(seed: u64) -> impl Iterator<Item = Case> {
@@ -168,7 +181,7 @@ fn mix(dice: &Dice) -> String {
 
 #[cfg(test)]
 mod tests {
-    use clap::Parser;
+    use clap::{Parser, ValueEnum};
     use rookery_check::Verdict;
 
     use super::*;
@@ -177,7 +190,9 @@ mod tests {
 
     #[test]
     fn every_case_is_a_valid_run() {
-        for case in quick().chain(mutants()).chain(hubs(1)).chain(known(known_violations())).chain(sweep(1).take(500)) {
+        let overloads = overload(Load::value_variants(), "").chain(mixed_overload());
+        let fixed = quick().chain(mutants()).chain(hubs(1)).chain(overloads);
+        for case in fixed.chain(known(known_violations())).chain(sweep(1).take(500)) {
             let options =
                 RunOptions::try_parse_from(["run"].into_iter().chain(case.arguments.split_whitespace())).unwrap();
             options

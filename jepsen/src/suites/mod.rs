@@ -43,7 +43,7 @@ pub struct OverloadOptions {
     #[arg(long, default_value_t = 1, value_parser = value_parser!(u32).range(1..=3))]
     regions: u32,
     /// Seconds that the highest load lasts
-    #[arg(long, default_value_t = HOLD.as_secs(), value_parser = value_parser!(u64).range(1..=600))]
+    #[arg(long, default_value_t = HOLD.as_secs(), value_parser = value_parser!(u64).range(1..=3600))]
     hold: u64,
     #[command(flatten)]
     batch: Batch,
@@ -88,7 +88,10 @@ pub fn quick(batch: &Batch) -> Result<Outcome> {
 pub fn nightly(batch: &Batch) -> Result<Outcome> {
     let seed = any_seed();
     println!("its sweep has --seed {seed}");
-    let cases =
-        cases::known(known_violations()).chain(cases::mutants()).chain(cases::hubs(seed)).chain(cases::sweep(seed));
+    let cases = cases::known(known_violations())
+        .chain(cases::mutants())
+        .chain(cases::hubs(seed))
+        .chain(cases::mixed_overload())
+        .chain(cases::sweep(seed));
     batch.run("nightly", cases, NIGHTLY_SWEEP, &Judging::default())
 }

@@ -20,6 +20,25 @@ pub struct Level {
     pub useful: f64,
 }
 
+/// What a node uses: anonymous resident memory, open files, and disk space.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Usage {
+    pub memory_mib: u64,
+    pub files: u64,
+    pub disk_mib: u64,
+}
+
+impl Usage {
+    /// The higher value of each field.
+    pub fn highest(self, other: Self) -> Self {
+        Self {
+            memory_mib: self.memory_mib.max(other.memory_mib),
+            files: self.files.max(other.files),
+            disk_mib: self.disk_mib.max(other.disk_mib),
+        }
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Measurement {
@@ -35,4 +54,6 @@ pub enum Measurement {
     Audit { acknowledged: usize, missing: usize },
     /// How often the lease of a node expired.
     LeasesLost(u64),
+    /// The highest usage of any node. It is sampled at even intervals under a steady load.
+    Usage(Usage),
 }

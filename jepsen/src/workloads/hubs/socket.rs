@@ -73,7 +73,7 @@ impl Socket {
         let (stream, _) = client_async_with_config(request, tcp, Some(config)).await?;
         let mut socket = Self { stream, version, input: BytesMut::new(), farewell: String::new() };
         if let Some(version) = version {
-            let connect = Connect { client, token: "", persistent: true, keep_alive: 60, will: None };
+            let connect = Connect { client, token: Some(""), persistent: true, keep_alive: 60, will: None };
             let bytes = wire::connect(version, connect).map_err(|error| anyhow!("{error}"))?;
             socket.stream.send(Frame::binary(bytes)).await?;
         }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{Finding, RECOVERY};
 use crate::facts::Facts;
 use crate::faults::{Span, family};
-use crate::history::overload::{FAMILY, Level, Measurement, QUIET_PREFIX};
+use crate::history::overload::{FAMILY, Level, Measurement, QUIET_PREFIX, Usage};
 use crate::history::{Effect, Entry, Event, SECOND, Time};
 
 /// The share of the peak throughput that must remain at ten times the capacity.
@@ -19,6 +19,8 @@ const RETURN_FACTOR: f64 = 1.5;
 const QUIET_LATENCY: Time = SECOND;
 /// How soon after the load the latency must be as usual.
 const BACK_TO_USUAL: Time = 5 * SECOND;
+/// Usage is level if it grows by at most a tenth, plus so many MiB or files.
+const USAGE_SLACK: u64 = 16;
 
 /// One part of the promise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -32,6 +34,9 @@ pub enum Bar {
     Exits,
     Messages,
     Recovery,
+    Memory,
+    Files,
+    Disk,
 }
 
 impl Bar {
@@ -46,6 +51,9 @@ impl Bar {
             Self::Exits => "exit",
             Self::Messages => "missing",
             Self::Recovery => "slow-recovery",
+            Self::Memory => "memory-grows",
+            Self::Files => "files-grow",
+            Self::Disk => "disk-grows",
         }
     }
 
@@ -60,6 +68,9 @@ impl Bar {
             Self::Exits => "nodes ended (0)",
             Self::Messages => "acknowledged messages lost (0)",
             Self::Recovery => "back to usual latency (within 5 s)",
+            Self::Memory => "MiB of memory in the second and last third (level)",
+            Self::Files => "open files in the second and last third (level)",
+            Self::Disk => "MiB on disk in the second and last third (level)",
         }
     }
 }
@@ -80,6 +91,8 @@ pub struct Figure {
 pub struct Trial {
     pub fault: String,
     pub levels: Vec<Level>,
+    #[serde(skip)]
+    usage: Vec<Usage>,
     pub figures: Vec<Figure>,
     /// The index of the fault's entry.
     position: usize,
@@ -112,8 +125,13 @@ fn seconds(time: Time) -> f64 {
 
 impl Trial {
     fn of(facts: &Facts<'_>, span: &Span<'_>) -> Self {
-        let mut trial =
-            Self { fault: span.kind.to_owned(), levels: Vec::new(), figures: Vec::new(), position: span.position };
+        let mut trial = Self {
+            fault: span.kind.to_owned(),
+            levels: Vec::new(),
+            usage: Vec::new(),
+            figures: Vec::new(),
+            position: span.position,
+        };
         let mut exits = Vec::new();
         for (position, event) in facts.events().skip(span.position) {
             match event {
@@ -124,6 +142,7 @@ impl Trial {
         }
         trial.add_count(Bar::Exits, &exits);
         trial.add_useful_work();
+        trial.add_growth();
         trial.add_quiet_tenant(facts, span);
         trial.figures.sort_by_key(|figure| figure.bar);
 
@@ -168,6 +187,7 @@ impl Trial {
             Measurement::Audit { acknowledged, missing } => {
                 self.add(Bar::Messages, missing == 0, format!("{missing} of {acknowledged}"), position);
             }
+            Measurement::Usage(usage) => self.usage.push(usage),
             Measurement::LeasesLost(count) => self.add(Bar::Leases, count == 0, count.to_string(), position),
         }
     }
@@ -177,6 +197,26 @@ impl Trial {
         let peak = self.levels.iter().map(|level| level.useful).fold(0.0, f64::max);
         let share = if peak > 0.0 { last.useful / peak } else { 0.0 };
         self.add(Bar::UsefulWork, share >= USEFUL_SHARE, format!("{share:.2} of {peak:.0}/s"), self.position);
+    }
+
+    /// Compares peaks, because logs grow and are cut in turns. The first third is for caches and logs to fill.
+    fn add_growth(&mut self) {
+        let thirds = self.usage.rchunks_exact((self.usage.len() / 3).max(1));
+        let peaks: Vec<Usage> =
+            thirds.map(|third| third.iter().copied().fold(Usage::default(), Usage::highest)).collect();
+        let [last, second, ..] = peaks[..] else { return };
+        for (bar, before, after) in [
+            (Bar::Memory, second.memory_mib, last.memory_mib),
+            (Bar::Files, second.files, last.files),
+            (Bar::Disk, second.disk_mib, last.disk_mib),
+        ] {
+            self.add(
+                bar,
+                after <= before + before / 10 + USAGE_SLACK,
+                format!("{before}, then {after}"),
+                self.position,
+            );
+        }
     }
 
     fn add_quiet_tenant(&mut self, facts: &Facts<'_>, span: &Span<'_>) {

@@ -108,3 +108,13 @@ fn another_fault_excuses_a_lost_lease_but_no_exit_and_no_lost_message() {
     mixed.script.fault("partition-one", &[1], Effect::CutOff);
     assert_eq!(mixed.found_with(losses(1)), ["exit", "missing"]);
 }
+
+#[test]
+fn usage_may_rise_at_first_and_go_up_and_down_but_not_keep_growing() {
+    let found = |values: [u64; 6]| {
+        let samples = values.map(|it| Measurement::Usage(Usage { memory_mib: it, files: it, disk_mib: it }));
+        Overloaded::new().found_with(samples)
+    };
+    assert_eq!(found([10, 200, 500, 300, 310, 520]), NOTHING);
+    assert_eq!(found([100, 200, 300, 400, 500, 600]), ["memory-grows", "files-grow", "disk-grows"]);
+}
