@@ -193,7 +193,7 @@ pub const BROKER_NOTE_BYTES: u64 = 1 << 30;
 /// Bytes of the messages that a broker may have in its queues, unless it has a limit of its own. A message counts once
 /// for each queue, so this allows a thousand broadcasts to 100,000 absent clients.
 pub const QUEUED_BYTES: u64 = 16 << 30;
-/// Free bytes of a disk below which messages for queues are refused; at most a quarter of the disk. The rest is for the
+/// Free bytes of a disk that queues, retained messages and ingests leave; at most a quarter of the disk. They are for the
 /// messages in flight, for acknowledgements and claims, and for rewriting files.
 pub const DISK_RESERVE_BYTES: u64 = 1 << 30;
 
@@ -202,9 +202,14 @@ pub fn disk_reserve(size: u64) -> u64 {
     DISK_RESERVE_BYTES.min(size / 4)
 }
 
-/// When a disk runs low, the brokers that have queued the most are refused first. A broker with fewer queued bytes
-/// than this is never one of them.
-pub const SMALL_QUEUES_BYTES: u64 = 1 << 20;
+/// The free bytes below which a disk of `size` bytes runs low.
+pub fn disk_low_watermark(size: u64) -> u64 {
+    disk_reserve(size) / 2 * 3
+}
+
+/// When a disk runs low, the brokers that store the most are refused first. A broker with fewer queued and retained
+/// bytes than this is never one of them.
+pub const SMALL_BROKER_BYTES: u64 = 1 << 20;
 /// A worker remembers at least so many open QoS 2 handshakes of a broker's publishers, and at most twice as many.
 pub const DELIVERED_HANDSHAKES: usize = 1 << 15;
 /// Revoked credentials of one broker.

@@ -31,6 +31,9 @@ use super::{ConnKey, Core, DropReason, Effect, Unkept};
 use crate::mqtt::codec::{QoS, ReasonCode};
 use crate::mqtt::session::{Ending, Message};
 
+/// Maximum size of the properties of a deletion that may use the reserve of a disk, in bytes.
+const DELETION_PROPERTY_BYTES: usize = 1024;
+
 /// The store of retained messages, for questions that the core must have answered at once.
 pub trait Retaining: Send + Sync + fmt::Debug {
     /// The nodes that must accept a message that is published now.
@@ -184,7 +187,17 @@ impl Core {
             })?;
         }
         let bytes = (!body.is_empty()).then_some(body.len());
-        let (time, now) = match retaining.admit(self.tenants[tenant].broker(), message.topic, bytes) {
+        let broker = self.tenants[tenant].broker();
+        let lacks_disk = self.feeds.refusals().lacks_any_disk(broker);
+        let admitted = if lacks_disk && !body.is_empty() {
+            Err(Unkept::DiskFull)
+        } else if lacks_disk && self.is_unknown_topic(broker, message.topic) {
+            // There is nothing to delete, and tombstones for ever new topics would use up the disk's reserve.
+            return Ok(None);
+        } else {
+            retaining.admit(broker, message.topic, bytes)
+        };
+        let (time, now) = match admitted {
             // If the time is fixed already, the expiry interval begins at that time.
             Ok((time, now)) => at.map_or((time, now), |at| (at, at.wall().min(now))),
             Err(unkept) => {
@@ -196,6 +209,25 @@ impl Core {
         let expires = message.expiry.map(|seconds| UnixMillis(now.0.saturating_add(u64::from(seconds) * 1000)));
         let kept = bytes.map(|_| body.freeze());
         Ok(Some(Arc::new(Retained { time, by: None, topic: message.topic.into(), expires, message: kept, durable })))
+    }
+
+    /// Whether a publish deletes a retained message. Queues then take it even if their disk is nearly full.
+    pub(super) fn frees_disk(&self, broker: BrokerId, message: &Message<'_>) -> bool {
+        let Some(retaining) = &self.retention.by else { return false };
+        if !message.retain || !message.payload.is_empty() || message.properties.len() > DELETION_PROPERTY_BYTES {
+            return false;
+        }
+        match retaining.record(broker, message.topic) {
+            Poll::Ready(record) => record.is_some_and(|record| record.message.is_some()),
+            Poll::Pending => true,
+        }
+    }
+
+    /// Whether the topic has no acknowledged record, and none that this worker has yet to store.
+    fn is_unknown_topic(&self, broker: BrokerId, topic: &str) -> bool {
+        self.retention.complete
+            && !self.routes.has_unsent(Holder::Store)
+            && self.retention.by.as_ref().is_some_and(|it| it.record(broker, topic) == Poll::Ready(None))
     }
 
     /// Sends a message to all nodes that must keep it. Returns how many more acceptances `waiter` waits for. Routes in

@@ -39,6 +39,8 @@ pub enum DropReason {
     Displaced,
     /// The broker's queues together hold as much as they may.
     QueuesFull,
+    /// It is not retained, because a disk is nearly full.
+    DiskFull,
 }
 
 impl DropReason {
@@ -67,6 +69,7 @@ impl DropReason {
             Self::HookBehind => "hook_behind",
             Self::Displaced => "displaced",
             Self::QueuesFull => "queues_full",
+            Self::DiskFull => "disk_full",
         }
     }
 }

@@ -267,11 +267,16 @@ pub struct Certificate {
     pub rules: [u64; 3],
 }
 
+pub(super) const DISK_FULL: Ending =
+    Ending::with(ReasonCode::QUOTA_EXCEEDED, "a disk that must store this message is nearly full");
+
 /// Why a retained message is not kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unkept {
     /// The broker has reached a limit of retained messages.
     LimitReached,
+    /// A disk has no room for the broker's messages.
+    DiskFull,
 }
 
 impl From<RetainedFull> for Unkept {
@@ -283,12 +288,12 @@ impl From<RetainedFull> for Unkept {
 impl Unkept {
     /// The counter for the message, and the answer to the publisher.
     pub(super) fn outcome(self) -> (DropReason, Ending) {
-        let (counter, reason, what) = match self {
+        match self {
             Self::LimitReached => {
                 let what = "the broker has reached its limit of retained messages";
-                (DropReason::RetainedFull, ReasonCode::QUOTA_EXCEEDED, what)
+                (DropReason::RetainedFull, Ending::with(ReasonCode::QUOTA_EXCEEDED, what))
             }
-        };
-        (counter, Ending::with(reason, what))
+            Self::DiskFull => (DropReason::DiskFull, DISK_FULL),
+        }
     }
 }

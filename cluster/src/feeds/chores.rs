@@ -52,6 +52,8 @@ pub(super) async fn run(feeds: Feeds) {
     let mut idle: BTreeMap<GroupId, Memory> = config.shards.iter().map(|shard| (*shard, Memory::default())).collect();
     let mut running: FuturesUnordered<BoxFuture<'static, Done>> = FuturesUnordered::new();
     let (mut commands, mut disk, mut looks_at_disk) = (None, DiskFill::Room, false);
+    let mut retained_written = config.host.retained_written();
+    let mut last_written = 0;
     let mut pause = Box::pin(sleep(Duration::ZERO));
     loop {
         tokio::select! {
@@ -65,12 +67,20 @@ pub(super) async fn run(feeds: Feeds) {
                     feeds.set_disk_fill(fill);
                 }
             },
+            // Retained messages can fill a small disk between two rounds.
+            Ok(()) = retained_written.changed(), if !looks_at_disk => {
+                looks_at_disk = true;
+                running.push(look_at_disk(config.clone()).boxed());
+            }
             () = &mut pause => {
                 let replicas = config.shards.iter().filter_map(|shard| Some((*shard, config.sources.replica(*shard)?)));
                 let replicas: Vec<(GroupId, Replica)> = replicas.collect();
                 let applied = replicas.iter().map(|(_, it)| it.read(|state| state.queue_commands())).reduce(u64::wrapping_add);
                 let is_busy = std::mem::replace(&mut commands, applied) != applied;
-                if (is_busy || disk != DiskFill::Room) && !std::mem::replace(&mut looks_at_disk, true) {
+                let written = *retained_written.borrow();
+                let has_retained = std::mem::replace(&mut last_written, written) != written;
+                config.weigh_retained(&feeds.0.pressure, disk);
+                if (is_busy || has_retained || disk != DiskFill::Room) && !std::mem::replace(&mut looks_at_disk, true) {
                     running.push(look_at_disk(config.clone()).boxed());
                 }
                 for (shard, replica) in replicas.into_iter().filter(|(shard, _)| config.consensus.status(*shard).leads) {
@@ -93,12 +103,12 @@ async fn look_at_disk(config: Arc<FeedsConfig>) -> Done {
 fn log_disk(fill: DiskFill) {
     match fill {
         DiskFill::Full => tracing::error!(
-            "the disk is nearly full; messages for sessions in this node's shards are refused until it has room again"
+            "the disk is nearly full; retained messages, and messages for queues in this node's shards, are refused until it has room again"
         ),
         DiskFill::Low => tracing::warn!(
-            "the disk has little room; messages for sessions are refused for the brokers that have queued the most"
+            "the disk has little room; queued and retained messages are refused for the brokers that store the most"
         ),
-        DiskFill::Room => tracing::info!("the disk has room again; messages for sessions are accepted"),
+        DiskFill::Room => tracing::info!("the disk has room again; queued and retained messages are accepted"),
     }
 }
 

@@ -176,7 +176,10 @@ impl Link {
                 let by_worker = self.state.lock().following.on_loans(loans);
                 by_worker.into_iter().for_each(|(worker, its)| config.post(worker, FeedEvent::Loans(its)));
             }
-            Reply::Disk(fill) => config.press(&self.pressure, |it| it.on_disk(shard, fill)),
+            Reply::Disk(fill) => {
+                config.weigh_retained(&self.pressure, fill);
+                config.press(&self.pressure, |it| it.on_disk(shard, fill));
+            }
             Reply::Usage { changes, is_whole } => {
                 let limits = |broker| config.host.limits(broker);
                 config.press(&self.pressure, |it| it.on_usage(shard, (changes, is_whole), limits));

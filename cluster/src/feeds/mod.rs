@@ -39,7 +39,7 @@ use rookery_shard::worker_api::{
 };
 use rookery_shard::{Command, QueueSize};
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
 use self::appender::Appender;
@@ -65,6 +65,10 @@ pub trait FeedsHost: Send + Sync + 'static {
     fn time(&self) -> Option<UnixMillis>;
     /// How full the disk is. Blocks.
     fn disk_fill(&self) -> DiskFill;
+    /// The bytes that each broker's retained messages take on disk.
+    fn retained_bytes(&self) -> BTreeMap<BrokerId, u64>;
+    /// See [`Store::written`](rookery_storage::retained::store::Store::written).
+    fn retained_written(&self) -> watch::Receiver<u64>;
     /// Those of these sessions of a shard that have ended. `None` if no replica answers.
     fn ended(&self, shard: GroupId, sessions: Vec<SessionId>) -> BoxFuture<'_, Option<Vec<SessionId>>>;
 }
@@ -109,6 +113,15 @@ impl FeedsConfig {
         let mut pressure = pressure.lock();
         change(&mut pressure);
         pressure.take_refusals().into_iter().for_each(|it| self.post_to_all(&FeedEvent::Refusals(it.into())));
+    }
+
+    /// While a disk is low, retained messages count in the choice of the brokers that are refused. `reported` is
+    /// the state of a disk that `pressure` may not know yet.
+    fn weigh_retained(&self, pressure: &Mutex<Pressure>, reported: DiskFill) {
+        if reported == DiskFill::Low || pressure.lock().is_any_disk_low() {
+            let retained = self.host.retained_bytes();
+            self.press(pressure, |it| it.on_retained(retained));
+        }
     }
 
     /// Returns whether the command was committed.
@@ -187,7 +200,9 @@ impl Feeds {
     }
 
     fn set_disk_fill(&self, fill: DiskFill) {
-        let Inner { config, links, .. } = &*self.0;
+        let Inner { config, links, pressure, .. } = &*self.0;
+        config.weigh_retained(pressure, fill);
+        config.press(pressure, |it| it.on_own_disk(fill));
         for (shard, link) in links {
             link.set_disk_fill(config.sources.replica(*shard).map_or(DiskFill::Room, |_| fill));
         }

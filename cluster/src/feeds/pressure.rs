@@ -3,10 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rookery_base::ids::{BrokerId, GroupId};
-use rookery_base::limits::{SMALL_QUEUES_BYTES, disk_reserve};
+use rookery_base::limits::{SMALL_BROKER_BYTES, disk_low_watermark, disk_reserve};
 use rookery_shard::worker_api::Refusals;
 use rookery_shard::{BrokerFill, QueueLimits, QueueSize, WhenFull};
 use serde::{Deserialize, Serialize};
+
+/// Stands for this node's disk among those of the shards. No queue is in this group.
+const OWN_DISK: GroupId = GroupId::METADATA;
 
 /// What a broker's queues may hold.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -17,13 +20,13 @@ pub struct BrokerQueueLimits {
     pub total: QueueSize,
 }
 
-/// How full a disk is. That decides which brokers may still queue messages on it.
+/// How full a disk is. That decides which brokers may still queue or retain messages on it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum DiskFill {
     /// All brokers may.
     #[default]
     Room,
-    /// The brokers that have queued the most are refused, which leaves the remaining room to the others.
+    /// The brokers that store the most are refused, which leaves the remaining room to the others.
     Low,
     /// Only the reserve is left, so all brokers are refused.
     Full,
@@ -32,10 +35,9 @@ pub enum DiskFill {
 impl DiskFill {
     /// For a disk of `size` bytes, of which so many are `free`.
     pub fn of(free: u64, size: u64) -> Self {
-        let reserve = disk_reserve(size);
         match free {
-            _ if free < reserve => Self::Full,
-            _ if free < reserve + reserve / 2 => Self::Low,
+            _ if free < disk_reserve(size) => Self::Full,
+            _ if free < disk_low_watermark(size) => Self::Low,
             _ => Self::Room,
         }
     }
@@ -47,6 +49,8 @@ pub(super) struct Pressure {
     usage: BTreeMap<BrokerId, BTreeMap<GroupId, QueueSize>>,
     /// Only brokers without room.
     fills: BTreeMap<BrokerId, BrokerFill>,
+    /// The bytes of each broker's retained messages. Kept up to date only while a disk is low.
+    retained: BTreeMap<BrokerId, u64>,
     refusals: Refusals,
     has_changed: bool,
 }
@@ -97,13 +101,17 @@ impl Pressure {
         self.usage.get(&broker).map(|shards| shards.values().fold(QueueSize::default(), |all, one| all + *one))
     }
 
-    /// A broker is large if it has queued at least the average of the brokers with messages.
+    /// A broker is large if its queued and retained bytes are at least the average of the brokers with messages.
     fn find_large_brokers(&mut self) {
         let mut large = BTreeSet::new();
-        if !self.refusals.low_shards.is_empty() {
-            let held = Vec::from_iter(self.usage.keys().filter_map(|it| Some((*it, self.held(*it)?.bytes))));
-            let average = held.iter().map(|(_, bytes)| bytes).sum::<u64>() / held.len().max(1) as u64;
-            large.extend(held.iter().filter(|(_, bytes)| *bytes >= average.max(SMALL_QUEUES_BYTES)).map(|it| it.0));
+        if self.is_any_disk_low() {
+            let mut held = self.retained.clone();
+            for broker in self.usage.keys() {
+                *held.entry(*broker).or_default() += self.held(*broker).unwrap_or_default().bytes;
+            }
+            let average = held.values().sum::<u64>() / held.len().max(1) as u64;
+            large
+                .extend(held.into_iter().filter(|(_, bytes)| *bytes >= average.max(SMALL_BROKER_BYTES)).map(|it| it.0));
         }
         self.has_changed |= large != self.refusals.large_brokers;
         self.refusals.large_brokers = large;
@@ -112,7 +120,8 @@ impl Pressure {
     /// The shards that refuse the messages of any broker.
     pub(super) fn shards_without_room(&self) -> usize {
         let Refusals { full_shards, low_shards, large_brokers, .. } = &self.refusals;
-        full_shards.len() + if large_brokers.is_empty() { 0 } else { low_shards.len() }
+        let count = |groups: &BTreeSet<GroupId>| groups.iter().filter(|group| **group != OWN_DISK).count();
+        count(full_shards) + if large_brokers.is_empty() { 0 } else { count(low_shards) }
     }
 
     /// Takes the state of a shard's fullest disk.
@@ -122,6 +131,21 @@ impl Pressure {
             self.has_changed = true;
             self.find_large_brokers();
         }
+    }
+
+    /// Takes the state of this node's disk, which has retained messages even if it has no replica of a shard.
+    pub(super) fn on_own_disk(&mut self, fill: DiskFill) {
+        self.on_disk(OWN_DISK, fill);
+    }
+
+    pub(super) fn is_any_disk_low(&self) -> bool {
+        !self.refusals.low_shards.is_empty()
+    }
+
+    /// Takes the bytes of each broker's retained messages.
+    pub(super) fn on_retained(&mut self, retained: BTreeMap<BrokerId, u64>) {
+        self.retained = retained;
+        self.find_large_brokers();
     }
 
     /// What workers must refuse, if it has changed since the last call.
@@ -169,12 +193,26 @@ mod tests {
         assert_eq!((refused(&pressure), pressure.shards_without_room()), (vec![2], 1), "it has outgrown the first");
         holds(&mut pressure, 1, 0);
         holds(&mut pressure, 2, 0);
-        holds(&mut pressure, 3, SMALL_QUEUES_BYTES - 1);
+        holds(&mut pressure, 3, SMALL_BROKER_BYTES - 1);
         assert_eq!((refused(&pressure), pressure.shards_without_room()), (vec![], 0));
         pressure.on_disk(SHARD, DiskFill::Full);
         assert_eq!(refused(&pressure), [1, 2, 3, 4]);
         pressure.on_disk(SHARD, DiskFill::Room);
         assert_eq!(pressure.take_refusals(), Some(Refusals::default()));
+    }
+
+    #[test]
+    fn retained_and_queued_bytes_count_together() {
+        let mut pressure = Pressure::default();
+        holds(&mut pressure, 1, 30 * MIB);
+        holds(&mut pressure, 2, 20 * MIB);
+        pressure.on_own_disk(DiskFill::Low);
+        pressure.on_retained([(BrokerId(2), 30 * MIB), (BrokerId(3), 60 * MIB)].into());
+        let cannot_retain = (1..=4).filter(|broker| pressure.refusals.lacks_any_disk(BrokerId(*broker)));
+        assert_eq!(Vec::from_iter(cannot_retain), [2, 3]);
+        assert_eq!((refused(&pressure), pressure.shards_without_room()), (vec![], 0), "the shard is on other disks");
+        pressure.on_disk(SHARD, DiskFill::Low);
+        assert_eq!(refused(&pressure), [2, 3]);
     }
 
     #[test]

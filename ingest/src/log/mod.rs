@@ -52,8 +52,8 @@ pub trait Node: Send + Sync + 'static {
     fn namespace(&self, ingest: &Ingest) -> Holder;
     /// The destination of an ingest, or why it cannot be used. May read files.
     fn store(&self, ingest: &Ingest) -> Result<Arc<dyn Store>, String>;
-    /// Bytes that may still be written to the disk of the logs.
-    fn free_bytes(&self) -> u64;
+    /// Free bytes on the disk of the logs, beyond its reserve.
+    fn spare_bytes(&self) -> u64;
     /// The live peers, with the preferred holder of copies first.
     fn others(&self) -> Vec<NodeId>;
     /// Whether a node was removed from the cluster for good.

@@ -18,9 +18,6 @@ use super::{Shared, copies, delivery, writer};
 use crate::file_sizes;
 use crate::frame::Frames;
 
-/// Nothing is written unless this much of the disk stays free, bytes. The Raft logs need the same disk.
-const RESERVED_BYTES: u64 = 128 << 20;
-
 /// The log of one ingest on this node.
 pub struct Log {
     pub(super) id: IngestId,
@@ -265,10 +262,10 @@ impl Log {
 
     /// Checks that the disk and the namespace have room for `bytes`.
     pub(super) fn check_room(&self, bytes: u64) -> io::Result<()> {
-        let (free, quotas) = (self.shared.parts.node.free_bytes(), &self.shared.quotas);
-        let why = if free < RESERVED_BYTES + bytes {
-            format!("the last {} MiB of the disk are not for ingests", RESERVED_BYTES >> 20)
-        } else if free - RESERVED_BYTES - bytes < quotas.must_leave(&self.namespace) {
+        let (spare, quotas) = (self.shared.parts.node.spare_bytes(), &self.shared.quotas);
+        let why = if spare <= bytes {
+            "the disk is nearly full, and its reserve is not for ingests".to_owned()
+        } else if spare - bytes < quotas.must_leave(&self.namespace) {
             "the rest of the disk is reserved for the ingests of other namespaces".to_owned()
         } else if quotas.is_overfull(&self.namespace) {
             "the ingests of the namespace or its account have too much on the disk".to_owned()

@@ -54,7 +54,7 @@ fn a_namespace_leaves_a_part_of_a_small_disk_to_others() {
     world.change(|facts| facts.puts_left = Some(0));
     let run = world.start(1, &MemDisk::new(1));
     assert_eq!(run.post(&" ".repeat(3000)), Ok(()));
-    world.change(|facts| facts.free_bytes = Some((128 << 20) + 3000));
+    world.change(|facts| facts.spare_bytes = Some(3000));
     assert_eq!((run.post("refused"), run.post_to(NEIGHBOUR, "1")), (Err(Refused::Failed), Ok(())));
 }
 
@@ -63,7 +63,7 @@ fn an_open_segment_does_not_grow_into_the_reserve() {
     let world = World::new(|_| {});
     let run = world.start(1, &MemDisk::new(1));
     assert_eq!(run.post("1"), Ok(()));
-    world.change(|facts| facts.free_bytes = Some(1 << 20));
+    world.change(|facts| facts.spare_bytes = Some(0));
     assert_eq!(run.post("2"), Err(Refused::Failed));
 }
 

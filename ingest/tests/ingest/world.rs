@@ -33,7 +33,7 @@ pub struct Facts {
     /// These IDs are further ingests like it, in the same namespace.
     pub more: BTreeSet<IngestId>,
     /// Free bytes of each disk. `None`: plenty.
-    pub free_bytes: Option<u64>,
+    pub spare_bytes: Option<u64>,
     /// Uploads that have begun and not ended, and the most that they have been.
     pub uploads: (usize, usize),
     /// How many more objects the destination takes. `None`: all.
@@ -240,9 +240,9 @@ impl Node for Seen {
         Ok(Arc::new(self.world.clone()))
     }
 
-    fn free_bytes(&self) -> u64 {
+    fn spare_bytes(&self) -> u64 {
         drop(self.world.disk_works.lock());
-        self.world.facts.lock().free_bytes.unwrap_or(u64::MAX)
+        self.world.facts.lock().spare_bytes.unwrap_or(u64::MAX)
     }
 
     fn others(&self) -> Vec<NodeId> {

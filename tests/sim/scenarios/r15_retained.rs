@@ -15,7 +15,7 @@ impl Scene {
         self.publish_sized(by, topic, 0, true)
     }
 
-    fn delete(&self, by: Conn, topic: &str) -> Message {
+    pub fn delete(&self, by: Conn, topic: &str) -> Message {
         self.publish_with(by, topic, AtLeastOnce, |publish| {
             (publish.retain, publish.payload) = (true, Default::default())
         })

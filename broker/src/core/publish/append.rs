@@ -15,6 +15,7 @@ use crate::core::dropped::Missed;
 use crate::core::keys::RouteIndex;
 use crate::core::routes::Blocked;
 use crate::core::tenants::Matches;
+use crate::core::view::DISK_FULL;
 use crate::mqtt::codec::{QoS, ReasonCode};
 use crate::mqtt::session::{Ending, Marks, Message};
 
@@ -23,8 +24,6 @@ const SERVED_GROUPS: usize = 4096;
 
 const QUEUE_FULL: Ending = Ending::with(ReasonCode::QUOTA_EXCEEDED, "the queue of a subscriber is full");
 const BROKER_FULL: Ending = Ending::with(ReasonCode::QUOTA_EXCEEDED, "the broker's queues are full");
-const DISK_FULL: Ending =
-    Ending::with(ReasonCode::QUOTA_EXCEEDED, "a disk that must store this message is nearly full");
 
 /// The shards that get a message.
 #[derive(Debug)]
@@ -50,7 +49,13 @@ impl Core {
     }
 
     /// Checks that the shards of `plan` take a message now.
-    pub(super) fn check_shards(&self, now: Moment, origin: &Origin, plan: &Plan) -> Result<(), Obstacle> {
+    pub(super) fn check_shards(
+        &self,
+        now: Moment,
+        origin: &Origin,
+        plan: &Plan,
+        message: &Message<'_>,
+    ) -> Result<(), Obstacle> {
         let tenant = &self.tenants[origin.tenant];
         let route_of = |group| {
             let shard = self.feeds.shard_of(tenant.broker(), &tenant.group_at(group)?.filter);
@@ -69,10 +74,11 @@ impl Core {
             return Ok(());
         }
         let refusals = self.feeds.refusals();
+        let lacks_disk = refusals.any_disk() && plan.shards().iter().any(|route| self.lacks_disk(origin, *route));
         let reasons = [
             (plan.matches.has_full_queue, QUEUE_FULL),
             (refusals.brokers.contains(&tenant.broker()), BROKER_FULL),
-            (refusals.any_disk() && plan.shards().iter().any(|route| self.lacks_disk(origin, *route)), DISK_FULL),
+            (lacks_disk && !self.frees_disk(tenant.broker(), message), DISK_FULL),
         ];
         reasons.into_iter().find(|(holds, _)| *holds).map_or(Ok(()), |(_, why)| Err(Obstacle::Refused(why)))
     }

@@ -206,7 +206,7 @@ impl Core {
             return Err(Obstacle::Wait(Blocked::Store));
         }
         if !plan.shards().is_empty() && message.qos != QoS::AtMostOnce {
-            self.check_shards(now, origin, &plan)?;
+            self.check_shards(now, origin, &plan, message)?;
         }
         if plan.may_be_forwarded() || !plan.shards().is_empty() {
             self.check_routes(now, origin, &plan, message)?;

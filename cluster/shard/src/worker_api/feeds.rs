@@ -28,7 +28,7 @@ pub enum FeedEvent {
     Reports { shard: GroupId, broker: BrokerId, reports: QueueReports, unread: Arc<()> },
 }
 
-/// The publishes that must not go to queues.
+/// The publishes that must not be queued or retained.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Refusals {
     /// All publishes for queues of these brokers, which have reached their total limit.
@@ -37,7 +37,7 @@ pub struct Refusals {
     pub full_shards: BTreeSet<GroupId>,
     /// Those of `large_brokers` for these shards. One of their replicas is near the reserve of its disk.
     pub low_shards: BTreeSet<GroupId>,
-    /// The brokers that have queued the most, while there are `low_shards`.
+    /// The brokers that store the most, while there are `low_shards`.
     pub large_brokers: BTreeSet<BrokerId>,
 }
 
@@ -45,6 +45,11 @@ impl Refusals {
     /// Whether any disk lacks room for any broker's messages.
     pub fn any_disk(&self) -> bool {
         !self.full_shards.is_empty() || !self.large_brokers.is_empty()
+    }
+
+    /// Whether any disk has no room for the broker's messages. A retained message goes to all disks.
+    pub fn lacks_any_disk(&self, broker: BrokerId) -> bool {
+        !self.full_shards.is_empty() || self.large_brokers.contains(&broker)
     }
 
     /// Whether a disk of the shard has no room for the broker's messages.

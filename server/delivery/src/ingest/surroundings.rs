@@ -5,8 +5,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use rookery_base::disk::free_bytes;
+use rookery_base::disk::{Disk, SystemDisk};
 use rookery_base::ids::{IngestId, NodeId};
+use rookery_base::limits::disk_reserve;
 use rookery_base::quota::Holder;
 use rookery_config::OutboundConfig;
 use rookery_edge::auth::{Sealer, bucket_purpose};
@@ -104,9 +105,9 @@ impl Node for Surroundings {
         Ok(Arc::new(store?))
     }
 
-    fn free_bytes(&self) -> u64 {
+    fn spare_bytes(&self) -> u64 {
         // If the system does not say, a write finds out.
-        free_bytes(&self.data).unwrap_or(u64::MAX)
+        SystemDisk.space(&self.data).map_or(u64::MAX, |(free, size)| free.saturating_sub(disk_reserve(size)))
     }
 
     fn others(&self) -> Vec<NodeId> {

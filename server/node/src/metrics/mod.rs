@@ -21,7 +21,7 @@ use rookery_telemetry::Page;
 pub use self::memory::budgets;
 
 /// Every reason is reported from 0 on. Prometheus sees no increase in a counter that appears with its first value.
-const DROP_REASONS: [DropReason; 21] = [
+const DROP_REASONS: [DropReason; 22] = [
     DropReason::Subscriber(Dropped::TooLarge),
     DropReason::Subscriber(Dropped::SlowSubscriber),
     DropReason::Subscriber(Dropped::QueueFull),
@@ -37,6 +37,7 @@ const DROP_REASONS: [DropReason; 21] = [
     DropReason::NoShareMember,
     DropReason::ShareUnfinished,
     DropReason::RetainedFull,
+    DropReason::DiskFull,
     DropReason::ClockAhead,
     DropReason::Corrupt,
     DropReason::PublishRate,

@@ -1,5 +1,6 @@
 //! Connects the queues in shards with the rest of the node.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -14,12 +15,12 @@ use rookery_cluster::feeds::{BrokerQueueLimits, DiskFill, FeedsHost};
 use rookery_metadata::Metadata;
 use rookery_shard::{QueueLimits, QueueSize};
 use rookery_storage::retained::store::Store;
+use tokio::sync::watch;
 
 use super::services::NodeServices;
 
 pub(super) struct QueueHost {
     pub metadata: Metadata,
-    /// Has the cluster time.
     pub retained: Store,
     /// Weak, because the services keep the feeds.
     pub services: std::sync::Weak<NodeServices>,
@@ -53,6 +54,15 @@ impl FeedsHost for QueueHost {
 
     fn disk_fill(&self) -> DiskFill {
         self.disk.space(&self.data).map_or(DiskFill::Room, |(free, size)| DiskFill::of(free, size))
+    }
+
+    fn retained_bytes(&self) -> BTreeMap<BrokerId, u64> {
+        let brokers = self.retained.brokers().into_iter();
+        brokers.map(|broker| (broker, self.retained.totals_of(broker).disk as u64)).collect()
+    }
+
+    fn retained_written(&self) -> watch::Receiver<u64> {
+        self.retained.written()
     }
 
     fn ended(&self, shard: GroupId, sessions: Vec<SessionId>) -> BoxFuture<'_, Option<Vec<SessionId>>> {

@@ -170,3 +170,32 @@ fn queues_are_emptied_while_all_disks_are_at_their_reserve() {
         s.end();
     });
 }
+
+#[test]
+#[ignore = "cluster: a further scenario"]
+fn retained_messages_are_refused_but_can_be_deleted_while_a_peers_disk_is_at_its_reserve() {
+    scene(|s| {
+        s.away("kay", A, AtLeastOnce);
+        let publisher = s.up("ann", A);
+        s.must_accept(&[s.publish_sized(publisher, "t", 60_000, true)]);
+        s.run(3000);
+        let disk = s.machine(B).disk.clone();
+        disk.set_capacity(Some(u64::MAX));
+        let (free, size) = disk.space(Path::new("/")).expect("its space");
+        disk.set_capacity(Some((size - free) / 4 * 5));
+        // A node looks at its disk only after it has written messages.
+        s.must_accept(&[s.publish_sized(publisher, "u", 10, true)]);
+        s.run(3000);
+        let refused = s.publish_sized(publisher, "v", 10, true);
+        s.must("it is refused", 1000, || s.answer(refused) == Some(ReasonCode::QUOTA_EXCEEDED));
+        // The first deletion also goes into a queue, and the second has nothing to delete.
+        for topic in ["t", "v"] {
+            s.must_accept(&[s.delete(publisher, topic)]);
+        }
+        s.must("it is deleted", 2000, || s.metric(B, "rookery_retained_messages") == 1);
+        disk.set_capacity(None);
+        s.run(3000);
+        s.must_accept(&[s.publish_sized(publisher, "v", 10, true)]);
+        s.end();
+    });
+}

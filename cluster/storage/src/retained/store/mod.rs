@@ -9,7 +9,8 @@
 //!    be lost.
 //! 4. After a failed sync, nothing is appended to the file any more. All records are copied to a new file, and this is
 //!    repeated until it succeeds. Publishes are acknowledged only then.
-//! 5. When less than half of the file is still needed, the records are copied to a new one, piece by piece.
+//! 5. When less than half of the file is still needed, the records are copied to a new one, piece by piece. On a
+//!    disk that runs low, that happens as soon as a fifth is obsolete.
 //! 6. The index file only makes a start faster. The file of records is complete without it.
 
 mod file;
@@ -39,6 +40,7 @@ use rookery_base::ids::BrokerId;
 use rookery_base::limits;
 use rookery_base::quota::Holder;
 use rookery_base::rng::SharedRng;
+use tokio::sync::watch;
 
 use self::readers::Readers;
 pub use self::stats::StoreStats;
@@ -55,6 +57,8 @@ pub type Durable = Box<dyn FnOnce() + Send>;
 /// Deleted brokers that are remembered, because messages of them may still arrive. Fewer brokers are deleted in that
 /// time.
 const REMOVED: usize = 4096;
+/// See [`Store::written`].
+const WRITTEN_STEP: u64 = 1 << 20;
 /// Pause after a disk error.
 const RETRY: Duration = Duration::from_millis(500);
 
@@ -121,6 +125,8 @@ struct Shared {
     time: ClusterTime,
     queue: Mutex<Queue>,
     wake: Condvar,
+    /// See [`Store::written`].
+    written: watch::Sender<u64>,
     sound: AtomicBool,
     complete: AtomicBool,
     /// The cluster's time when the node last had all messages.
@@ -173,6 +179,7 @@ impl Store {
             removed: RwLock::default(),
             queue: Mutex::default(),
             wake: Condvar::new(),
+            written: watch::Sender::new(0),
             sound: AtomicBool::new(opened.caught_up.is_some() && !opened.damaged),
             complete: AtomicBool::new(false),
             caught_up: Mutex::new(opened.caught_up),
@@ -350,6 +357,11 @@ impl Store {
         Some(self.shared.clock.now().since(since))
     }
 
+    /// The bytes of changes that were written since the store was opened. The receiver is woken once for each MiB.
+    pub fn written(&self) -> watch::Receiver<u64> {
+        self.shared.written.subscribe()
+    }
+
     /// Counters since the store was opened.
     pub fn stats(&self) -> StoreStats {
         self.shared.queue.lock().stats
@@ -398,6 +410,13 @@ impl Shared {
         queue.has_news = true;
         drop(queue);
         self.wake.notify_one();
+    }
+
+    fn count_written(&self, bytes: u64) {
+        self.written.send_if_modified(|written| {
+            let before = std::mem::replace(written, *written + bytes);
+            before / WRITTEN_STEP != *written / WRITTEN_STEP
+        });
     }
 
     /// Repeats `step` until it changes no record, and gives the number of changes. Publishers get the lock in between.

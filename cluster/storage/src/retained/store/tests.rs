@@ -521,3 +521,26 @@ fn who_starts_takes_over_the_time_of_those_who_serve() {
         assert_eq!(store.cluster_time(), UnixMillis(WALL + now));
     }
 }
+
+#[test]
+fn deleting_a_third_frees_space_only_on_a_disk_that_runs_low() {
+    use rookery_base::disk::Disk;
+
+    let disk = MemDisk::new(1);
+    disk.set_capacity(Some(1_000_000));
+    let store = open(&disk);
+    work(&store);
+    let free = || disk.space(&dir()).unwrap().0;
+    for topic in ["a", "b", "c"] {
+        take(&store, write(topic, 1, Some(&"x".repeat(20_000))));
+    }
+    work(&store);
+    take(&store, write("a", 2, None));
+    work(&store);
+    assert!(free() < 940_000);
+    disk.create(Path::new("/retained/other")).unwrap().write_at(0, &vec![1; 750_000]).unwrap();
+    let before = free();
+    work(&store);
+    assert!(free() > before + 19_000);
+    assert_eq!(messages(&store).len(), 2);
+}

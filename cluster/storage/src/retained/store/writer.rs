@@ -37,7 +37,7 @@ pub(super) struct Writer {
     file: FileState,
     round: Option<Round>,
     job: Option<Job>,
-    /// When a job last failed, or did not fit on the disk.
+    /// When a job last failed.
     job_failed: Option<Moment>,
     closing: bool,
     closed: bool,
@@ -54,6 +54,8 @@ pub(super) struct FileState {
     damaged: bool,
     /// Whether it has records that [`super::Store::copy_afresh`] has set aside.
     outdated: bool,
+    /// Whether the log has said that its rewrite does not fit on the disk.
+    has_lacked_room: bool,
     /// The last time at which the node had all messages on disk, unless it has lost some since.
     caught_up: Option<UnixMillis>,
 }
@@ -61,7 +63,7 @@ pub(super) struct FileState {
 impl FileState {
     pub fn of(opened: &Opened) -> Self {
         let (current, caught_up) = (opened.current.clone(), opened.caught_up.filter(|_| !opened.damaged));
-        Self { current, indexed: opened.indexed, damaged: opened.damaged, outdated: false, caught_up }
+        Self { current, indexed: opened.indexed, damaged: opened.damaged, caught_up, ..Self::default() }
     }
 }
 
@@ -186,6 +188,7 @@ impl Writer {
         if !batch.body.is_empty() || round.snapshot.is_some() {
             let at = [self.append(&batch.body)?, self.append_to_next(&batch.body[..changes])];
             batch.note(&self.shared, at, Table::written);
+            self.shared.count_written(changes as u64);
         }
         if let Some(round) = self.round.take_if(|_| is_last) {
             self.end_round(round);

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rookery_base::ids::BrokerId;
+use rookery_base::limits::{disk_low_watermark, disk_reserve};
 
 use super::{Batch, FileState, Writer};
 use crate::retained::store::Shared;
@@ -53,6 +54,11 @@ impl Rewrite {
         self.next = next;
         Ok(true)
     }
+}
+
+/// The free space that a rewrite needs: for the current records, and for those that arrive meanwhile.
+fn rewrite_bytes(totals: Totals) -> u64 {
+    (totals.disk + totals.disk / 4) as u64
 }
 
 impl Writer {
@@ -142,14 +148,38 @@ impl Writer {
         is_due && !self.closing && self.may_begin_job()
     }
 
+    /// Whether the disk runs low, and an early rewrite would free a good part of the file.
+    fn rewrite_relieves_disk(&self, totals: Totals) -> bool {
+        let Some(current) = &self.file.current else { return false };
+        let needed = rewrite_bytes(totals);
+        let is_worthwhile = current.end.offset > needed + self.config.compact_least / 8;
+        if !is_worthwhile || self.file.outdated || self.closing || !self.may_begin_job() {
+            return false;
+        }
+        self.folder.disk.space(&self.folder.dir).is_ok_and(|(free, size)| {
+            // The copy must not be what takes the disk to its reserve, where all brokers are refused.
+            let usable = free.checked_sub(disk_reserve(size)).unwrap_or(free);
+            free < disk_low_watermark(size) && needed <= usable
+        })
+    }
+
     fn begin_rewrite(&mut self) -> io::Result<bool> {
         let (totals, folder) = (self.shared.table.read().totals(), &self.folder);
-        if !self.rewrite_due(totals) {
+        if !self.rewrite_due(totals) && !self.rewrite_relieves_disk(totals) {
             return Ok(false);
         }
         // A full disk would end the node, because its Raft logs are there too.
-        if folder.disk.space(&folder.dir).is_ok_and(|(free, _)| free < (totals.disk + totals.disk / 4) as u64) {
-            return Err(io::ErrorKind::StorageFull.into());
+        if folder.disk.space(&folder.dir).is_ok_and(|(free, _)| free < rewrite_bytes(totals)) {
+            if self.file.current.is_none() || self.file.damaged || self.file.outdated {
+                return Err(io::ErrorKind::StorageFull.into());
+            }
+            // Deletions may make the records fit at any moment, so the writer does not pause.
+            if !std::mem::replace(&mut self.file.has_lacked_room, true) {
+                tracing::warn!(
+                    "the disk has no room to compact the file of retained messages; delete some, or add space"
+                );
+            }
+            return Ok(false);
         }
         let new = NewFile::create(&folder.disk, &folder.records(folder.number + 1), self.config.rng.u64())?;
         self.job = Some(Job::Rewrite(Rewrite { new, next: Some((BrokerId(0), None)) }));
