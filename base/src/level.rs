@@ -67,8 +67,10 @@ impl Level {
     pub const IDENTITIES: Level = Level(13);
     /// The metadata numbers its changes, for watchers.
     pub const REVISIONS: Level = Level(13);
+    /// One identity cannot use up the sessions of its broker, and shards queue only what a session may read.
+    pub const IDENTITY_SHARES: Level = Level(14);
     /// The highest level that this binary supports.
-    pub const LATEST: Level = Level(13);
+    pub const LATEST: Level = Level(14);
 }
 
 impl fmt::Display for Level {

@@ -1,6 +1,7 @@
 //! Shares a resource of a node, such as requests or bytes, between its tenants. [`Ledger`] is pure, and has the rule.
 //! [`Quota`] adds a lock, permits that give back what they hold, and waiting.
 
+mod holdings;
 mod ledger;
 
 use std::collections::BTreeMap;
@@ -9,6 +10,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+pub use self::holdings::Holdings;
 pub use self::ledger::{Exceeded, Holder, Ledger, Limits, Tier};
 
 /// One resource. Its clones are the same quota.

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::cover::{covers, overlap};
 use super::grammar::{ParsedFilter, TopicError, matches};
+use super::read_rights::{ReadRights, Rule};
 use super::variables::{VARIABLES, Variables, check_template};
 
 /// Most filters to publish to, and as many to subscribe to: each publish may have to be matched against all of them.
@@ -213,6 +214,28 @@ impl Acl {
     #[inline]
     pub fn hides(&self, topic: &str) -> bool {
         self.exceptions.is_some() && !self.may_receive(topic)
+    }
+
+    /// Whether [`Acl::hides`] may be true for a topic that matches the filter.
+    pub fn hides_part_of(&self, filter: &str) -> bool {
+        self.exceptions.is_some() && !self.may_receive_all(&ParsedFilter { share: None, filter })
+    }
+
+    /// Rights that allow at least the topics that the client may receive.
+    pub fn read_rights(&self) -> ReadRights {
+        let outer = self.exceptions.iter().flat_map(|it| &it.outer);
+        ReadRights([self].into_iter().chain(outer).map(Self::read_rules).collect())
+    }
+
+    fn read_rules(&self) -> Box<[Rule]> {
+        let mut rules = Vec::new();
+        for acl in std::iter::successors(Some(self), |acl| acl.exceptions.as_ref()?.fallback.as_ref()) {
+            let denied = acl.exceptions.iter().flat_map(|it| &it.deny);
+            rules.extend(denied.map(|filter| Rule { filter: filter.clone(), allows: false }));
+            let allowed = acl.subscribe.filters.iter().cloned().chain(acl.subscribe.all.then(|| "#".into()));
+            rules.extend(allowed.map(|filter| Rule { filter, allows: true }));
+        }
+        rules.into()
     }
 
     /// Whether the client may subscribe to this filter: one filter of the ACL must cover it completely. See also

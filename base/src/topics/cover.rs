@@ -46,6 +46,24 @@ pub(super) fn overlap(one: &str, other: &str) -> bool {
     }
 }
 
+/// The filter for the topic names that match both of these valid filters. `None` if they do not overlap.
+pub(super) fn intersection(one: &str, other: &str) -> Option<String> {
+    if !overlap(one, other) {
+        return None;
+    }
+    let mut ones = one.split('/');
+    let mut others = other.split('/');
+    let mut levels = Vec::new();
+    loop {
+        match (ones.next(), others.next()) {
+            (Some("#"), level) => levels.extend(level.into_iter().chain(&mut others)),
+            (level, Some("#")) => levels.extend(level.into_iter().chain(&mut ones)),
+            (Some("+"), Some(level)) | (Some(level), _) => levels.push(level),
+            (None, _) => return Some(levels.join("/")).filter(|filter| !filter.is_empty()),
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

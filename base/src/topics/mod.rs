@@ -7,6 +7,7 @@ mod grammar;
 mod hash;
 mod index;
 mod named;
+mod read_rights;
 mod share;
 mod variables;
 
@@ -18,5 +19,6 @@ pub use grammar::{
 pub use hash::Seeded;
 pub use index::{Fingerprints, FingerprintsMut, Index, has_fingerprint};
 pub use named::{MAX_PARTITIONS, NamedQueue, Partition, PartitionTopics, QueueFilter, ReplayFrom};
+pub use read_rights::ReadRights;
 pub use share::{Candidate, Choice, Locality, Readiness, ShareStrategy, choose, mix, name_hash, rendezvous};
 pub use variables::{Claims, VARIABLES, Variables};

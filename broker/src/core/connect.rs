@@ -154,10 +154,10 @@ impl Core {
             },
             ClaimEvent::Persisted { nonce, token, stored } => {
                 let stored = if stored { Ok(()) } else { Err(NOT_STORED) };
-                self.on_persisted(nonce, token, stored, out);
+                self.on_session_stored(nonce, token, stored, out);
             }
             ClaimEvent::OverQuota { nonce, token } => {
-                self.on_persisted(nonce, token, Err(SHARD_FULL), out);
+                self.on_session_stored(nonce, token, Err(SHARD_FULL), out);
             }
             ClaimEvent::Recalled { nonce, subscriptions } => self.on_recalled(nonce, subscriptions, out),
             ClaimEvent::Resumed { nonce, subscriptions, queue } => self.on_resumed(nonce, &subscriptions, *queue, out),

@@ -67,7 +67,7 @@ impl Core {
         if let Some(resuming) = self.clients.resuming(key) {
             resuming.client_mut().resumes_here(wills);
         }
-        let mut waiting = 0;
+        let mut waiting = usize::from(self.persist_rights(key, subscriptions, out));
         for (filter, options) in subscriptions {
             self.count_resumed(key, filter);
             if let Some(resuming) = self.clients.resuming(key).filter(|_| options & Options::UNREAD != 0) {
@@ -94,6 +94,22 @@ impl Core {
             self.refuse_resume(key, "not every live node confirmed the session's subscriptions", out);
         } else if waiting == 1 {
             self.finish_resume(key, out);
+        }
+    }
+
+    /// The shard has answered an [`Effect::Persist`]: for the rights of a resuming client, or for a served client's
+    /// subscriptions.
+    pub(super) fn on_session_stored(
+        &mut self,
+        nonce: Nonce,
+        token: u64,
+        stored: Result<(), Ending>,
+        out: &mut Vec<Effect>,
+    ) {
+        match self.clients.by_claim(nonce) {
+            // A session resumes even if its rights are not stored, because this worker checks each delivery.
+            Some(key) if self.clients.resuming(key).is_some() => self.on_resume_barrier(key, true, out),
+            _ => self.on_persisted(nonce, token, stored, out),
         }
     }
 

@@ -368,8 +368,11 @@ impl Shard {
     }
 
     fn persist(&mut self, changes: SubscriptionChanges) {
-        let SubscriptionChanges { broker, client, epoch, nonce, token, changes, shares } = changes;
-        let mut proposals = vec![Proposal::Subscribe { key: ClaimKey { broker, client }, nonce, epoch, changes }];
+        let SubscriptionChanges { broker, client, epoch, nonce, token, changes, shares, rights } = changes;
+        let key = ClaimKey { broker, client };
+        let mut proposals =
+            Vec::from_iter(rights.map(|rights| Proposal::Restrict { key: key.clone(), nonce, epoch, rights }));
+        proposals.push(Proposal::Subscribe { key, nonce, epoch, changes });
         for (filter, membership) in shares {
             proposals.push(Proposal::Share { key: ClaimKey { broker, client: filter }, membership });
         }

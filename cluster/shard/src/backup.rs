@@ -289,9 +289,7 @@ impl ShardState {
         for entry in entries {
             match entry {
                 BackupEntry::Session { key, id, expiry } if id.0 < EPOCHS => self.take_session(key, id, expiry, home),
-                BackupEntry::Owner { key, owner } => {
-                    _ = self.sessions.entry(key).and_modify(|it| it.owner = Some(owner))
-                }
+                BackupEntry::Owner { key, owner } => self.set_owner(&key, Some(owner)),
                 BackupEntry::Note(note) => self.take_saved_note(note),
                 BackupEntry::Filters { key, filters } => self.take_filters(&key, filters),
                 BackupEntry::Will { key, epoch, delay, message } if epoch.0 < EPOCHS => {

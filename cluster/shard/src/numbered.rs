@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rookery_base::ids::{Epoch, Incarnation, Nonce, Sequence, SessionId};
+use rookery_base::topics::ReadRights;
 use rookery_storage::retained::Time;
 use serde::{Deserialize, Serialize};
 
@@ -180,6 +181,8 @@ pub enum Proposal {
         connection: Option<Bytes>,
         ownership: Ownership,
     },
+    /// The queue of the connection's session gets only messages that `rights` allow. Since level 14.
+    Restrict { key: ClaimKey, nonce: Nonce, epoch: Epoch, rights: ReadRights },
 }
 
 impl Proposal {
@@ -255,6 +258,7 @@ impl ShardState {
             Proposal::Subscribe { key, nonce, epoch, changes } => {
                 self.subscribe(&key, by(nonce), epoch, changes, limits)
             }
+            Proposal::Restrict { key, nonce, epoch, rights } => self.restrict(&key, by(nonce), epoch, rights, limits),
             Proposal::Recall { key, nonce, after } => self.recall(&key, by(nonce), after.as_ref()),
             Proposal::WillPublished { key, epoch } => {
                 self.will_published(key, epoch, out);

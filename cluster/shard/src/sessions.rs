@@ -3,5 +3,7 @@
 pub(crate) mod bounds;
 pub(crate) mod durable;
 pub(crate) mod forget;
+pub(crate) mod identities;
 pub(crate) mod migrate;
+pub(crate) mod restrictions;
 pub(crate) mod roster;

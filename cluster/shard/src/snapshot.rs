@@ -21,7 +21,10 @@ use crate::claims::events::Events;
 use crate::claims::owners::Owners;
 use crate::claims::wills::DueWill;
 use crate::sessions::durable::{Attached, Sessions};
+use crate::sessions::restrictions::Restrictions;
 
+/// The fields of version 9, and [`Restrictions`]. A shard writes this version only while a session has one.
+const WITH_RESTRICTIONS: u8 = 10;
 /// The fields of version 8, and the notes. A shard writes this version only while it has a note.
 const WITH_NOTES: u8 = 9;
 /// The fields of version 7, and [`Owners`]. A shard writes this version only while a claim or a session has an owner.
@@ -75,7 +78,7 @@ fn deserialize_sessions<'de, 'a, D: Deserializer<'de>>(from: D) -> Result<Cow<'a
 /// That part is not valid.
 pub fn retention_of(snapshot: &[u8]) -> io::Result<Retention> {
     match snapshot.split_first() {
-        Some((&(WITH_QUEUES | WITH_OWNERS | WITH_NOTES), rest)) => {
+        Some((&(WITH_QUEUES | WITH_OWNERS | WITH_NOTES | WITH_RESTRICTIONS), rest)) => {
             postcard::from_bytes(rest).map_err(|it| io::Error::new(io::ErrorKind::InvalidData, it))
         }
         _ => Ok(Retention::default()),
@@ -104,9 +107,13 @@ impl ShardState {
             timers_set: self.timers_set,
             level: self.level,
         };
-        if !self.notes.all().is_empty() {
+        if !self.notes.all().is_empty() || !self.restrictions.is_empty() {
             let (owners, notes) = (self.owners().unwrap_or_default(), self.notes.all());
-            return encode(WITH_NOTES, &(self.retention(), &stored, &self.events, &self.queues, owners, notes));
+            let fields = (self.retention(), &stored, &self.events, &self.queues, owners, notes);
+            if self.restrictions.is_empty() {
+                return encode(WITH_NOTES, &fields);
+            }
+            return encode(WITH_RESTRICTIONS, &(fields, &self.restrictions));
         }
         if let Some(owners) = self.owners() {
             return encode(WITH_OWNERS, &(self.retention(), &stored, &self.events, &self.queues, owners));
@@ -133,7 +140,13 @@ impl ShardState {
     pub fn restore(bytes: &[u8]) -> Result<Self, UnknownCommand> {
         const WHAT: &str = "shard snapshot";
         let (mut queues, mut owners, mut notes) = (Queues::default(), Owners::default(), BTreeMap::new());
+        let mut restrictions = Restrictions::default();
         let (stored, events): (Stored<'_>, Events) = match bytes.first() {
+            Some(&WITH_RESTRICTIONS) => {
+                let all: (Retention, _, _, _, _, _, _) = decode(WITH_RESTRICTIONS, bytes, WHAT)?;
+                (queues, owners, notes, restrictions) = (all.3, all.4, all.5, all.6);
+                (all.1, all.2)
+            }
             Some(&WITH_NOTES) => {
                 let all: (Retention, _, _, _, _, _) = decode(WITH_NOTES, bytes, WHAT)?;
                 (queues, owners, notes) = (all.3, all.4, all.5);
@@ -199,6 +212,8 @@ impl ShardState {
         state.restore_owners(owners);
         state.restore_notes(notes);
         state.count_all();
+        state.count_identities();
+        state.restore_restrictions(restrictions);
         state.count_filters();
         Ok(state)
     }

@@ -18,6 +18,8 @@ use crate::queues::filters::{FilterCounts, QueuedFilters};
 use crate::queues::queued::Queued;
 use crate::queues::subscribers::Subscribers;
 use crate::sessions::durable::{Attached, Sessions};
+use crate::sessions::identities::Identities;
+use crate::sessions::restrictions::Restrictions;
 use crate::worker_api::Owner;
 
 /// The state of one shard. Apply each committed command in log order.
@@ -43,6 +45,10 @@ pub struct ShardState {
     pub(super) attached: BTreeMap<Claimant, Attached>,
     /// Every session that outlives its connections, served or not.
     pub(super) sessions: Sessions,
+    /// The read rights of sessions whose filters exceed them.
+    pub(super) restrictions: Restrictions,
+    /// What the identities of each broker have in this shard. Derived from `sessions` and `restrictions`.
+    pub(super) identities: BTreeMap<BrokerId, Identities>,
     /// What features have stored with sessions and connections.
     pub(super) notes: Notes,
     /// Their queues.

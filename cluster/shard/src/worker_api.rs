@@ -20,6 +20,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::Bytes;
 use rookery_base::clock::UnixMillis;
 use rookery_base::ids::{BrokerId, ClientId, Epoch, Incarnation, NodeId, Nonce, SessionId, WillName, WorkerId};
+use rookery_base::topics::ReadRights;
 use rookery_storage::retained::{Record, Stamp, Time};
 use serde::{Deserialize, Serialize};
 
@@ -306,6 +307,8 @@ pub struct SubscriptionChanges {
     pub changes: Vec<(Arc<str>, Option<u64>)>,
     /// The shared queues that the session joins or leaves afterwards, by their whole filters.
     pub shares: Vec<(Arc<str>, Membership)>,
+    /// What the client may read, if its filters match other topics too.
+    pub rights: Option<ReadRights>,
 }
 
 /// The session that a connection gets with its claim.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use rookery_base::consensus::ProposeError;
 use rookery_base::ids::{BrokerId, ClientId, GroupId, Nonce, SessionId};
+use rookery_base::level::Level;
 use rookery_base::limits::CLAIM_TIMEOUT;
 use rookery_shard::worker_api::{ClaimEvent, SubscriptionChanges};
 use rookery_shard::{ClaimKey, Claimant, Outcome, Proposal};
@@ -20,7 +21,10 @@ const ASK_AGAIN: Duration = Duration::from_millis(100);
 impl Claims {
     /// Stores changes of a session's subscriptions in its shard. Answered by [`ClaimEvent::Persisted`] or
     /// [`ClaimEvent::OverQuota`].
-    pub fn persist(&self, changes: SubscriptionChanges) {
+    pub fn persist(&self, mut changes: SubscriptionChanges) {
+        if changes.rights.is_some() && self.0.meta.level() < Level::IDENTITY_SHARES {
+            changes.rights = None;
+        }
         let Some(holder) = self.0.registry.lock().holder(changes.nonce) else { return };
         self.0.runtime.spawn(self.clone().answer(Query::store(holder, changes)));
     }

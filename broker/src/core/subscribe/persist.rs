@@ -4,14 +4,27 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use rookery_base::ids::Nonce;
-use rookery_shard::worker_api::{Membership, SubscriptionChanges};
+use rookery_base::topics::ReadRights;
+use rookery_shard::worker_api::{Membership, Subscription, SubscriptionChanges};
 
 use super::{ConnKey, Core, Effect};
 use crate::core::Attempt;
-use crate::core::clients::Persisting;
+use crate::core::clients::{Client, Persisting};
 use crate::core::tenants::{Options, is_shared};
 use crate::mqtt::codec::{PacketId, QoS};
 use crate::mqtt::session::Ending;
+
+/// The client's read rights, if one of these subscriptions would bring forbidden messages into its session's queue.
+fn exceeded_rights<'a>(client: &Client, mut subscriptions: impl Iterator<Item = (&'a str, u64)>) -> Option<ReadRights> {
+    let acl = &client.admitted().acl;
+    let are_exceeded = subscriptions.any(|(filter, options)| {
+        Options::from_bits(options).qos != QoS::AtMostOnce
+            && !is_shared(filter)
+            && acl.hides_part_of(filter)
+            && client.settings().queue_for(filter).is_none()
+    });
+    are_exceeded.then(|| acl.read_rights())
+}
 
 impl Core {
     /// Sends the current subscriptions to `filters` to the session's shard, if the session may outlive its connection.
@@ -63,8 +76,34 @@ impl Core {
             Some((filter.clone(), Membership { client: client.id().clone(), session, joins, has_others }))
         };
         let shares = changes.iter().filter_map(membership).collect();
+        let rights = exceeded_rights(client, changes.iter().filter_map(|(filter, it)| Some((&**filter, (*it)?))));
         let (broker, client, epoch, nonce) = (client.broker(), client.id().clone(), client.epoch(), client.nonce());
-        Some(Effect::Persist(SubscriptionChanges { broker, client, epoch, nonce, token, changes, shares }))
+        Some(Effect::Persist(SubscriptionChanges { broker, client, epoch, nonce, token, changes, shares, rights }))
+    }
+
+    /// Sends the rights of a resuming client to the shard, if its `subscriptions` exceed them. Returns whether CONNACK must
+    /// wait for the shard.
+    pub(in crate::core) fn persist_rights(
+        &mut self,
+        key: ConnKey,
+        subscriptions: &[Subscription],
+        out: &mut Vec<Effect>,
+    ) -> bool {
+        let Some(resuming) = self.clients.resuming(key) else { return false };
+        let client = resuming.client_mut();
+        let subscriptions = subscriptions.iter().map(|(filter, options)| (&**filter, *options));
+        let Some(rights) = exceeded_rights(client, subscriptions) else { return false };
+        out.push(Effect::Persist(SubscriptionChanges {
+            broker: client.broker(),
+            client: client.id().clone(),
+            epoch: client.epoch(),
+            nonce: client.nonce(),
+            token: self.barriers.next_token(),
+            changes: Vec::new(),
+            shares: Vec::new(),
+            rights: Some(rights),
+        }));
+        true
     }
 
     /// The shard has answered [`Core::persist`]. If it has not stored the changes, `stored` is the reason code for

@@ -89,6 +89,9 @@ impl ShardState {
 
     fn find_subscribers(&mut self, broker: BrokerId, topic: &str, matching: &Matching<'_>, found: &mut Found) {
         self.subscribers.of(broker, &self.sessions, &self.queues).find(topic, matching.publisher, found);
+        if !self.restrictions.is_empty() {
+            found.retain(|(queue, _)| self.restrictions.allow(*queue, topic));
+        }
         let was_served = |queue: &QueueId| {
             let name = self.queues.by_id.get(queue).map(|it| name_hash(&it.owner.client).to_be_bytes());
             name.is_some_and(|name| matching.served.chunks(name.len()).any(|served| served == name))

@@ -87,7 +87,9 @@ impl ShardState {
         if is_queued(filter, before) != is_queued_now {
             self.count_filter((broker, filter, Demand::Queue), is_queued_now);
             if self.limits_refused_by(session.into()).is_some() {
-                self.count_filter((broker, filter, Demand::Refuse), is_queued_now);
+                for part in self.restrictions.narrow(session.into(), filter) {
+                    self.count_filter((broker, &part, Demand::Refuse), is_queued_now);
+                }
             }
         }
     }

@@ -68,7 +68,7 @@ impl ShardState {
             Some(session) => {
                 let queued =
                     session.subscriptions.iter().filter(|(filter, options)| is_queued(filter, Some(**options)));
-                queued.map(|(filter, _)| filter.clone()).collect()
+                queued.flat_map(|(filter, _)| self.restrictions.narrow(id, filter)).collect()
             }
             None => Vec::from_iter(inner_filter(&owner.client)),
         }

@@ -93,6 +93,7 @@ impl ShardState {
     /// session.
     pub(crate) fn has_room_for(&self, key: &ClaimKey, claim: &Claim, limits: Option<ShardLimits>) -> bool {
         let (Some(limits), true) = (limits, claim.session_expiry > 0) else { return true };
+        let limits = self.limits_for(key.broker, claim.owner, limits);
         let tally = self.tally(key.broker);
         self.sessions.contains_key(key) || tally.sessions.saturating_add(tally.waiting) < limits.sessions
     }
@@ -114,7 +115,20 @@ impl ShardState {
                 _ => {}
             }
         }
-        more <= less || self.tally(key.broker).filter_bytes + more <= limits.filter_bytes + less
+        self.has_room_for_filters(key, session, less, more, limits)
+    }
+
+    /// Whether a session may replace filters of `old` bytes by filters of `new` bytes.
+    pub(crate) fn has_room_for_filters(
+        &self,
+        key: &ClaimKey,
+        session: &Session,
+        old: u64,
+        new: u64,
+        limits: ShardLimits,
+    ) -> bool {
+        let limits = self.limits_for(key.broker, session.owner, limits);
+        new <= old || self.tally(key.broker).filter_bytes + (new - old) <= limits.filter_bytes
     }
 
     pub(crate) fn tally(&self, broker: BrokerId) -> Tally {

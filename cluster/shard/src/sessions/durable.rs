@@ -88,7 +88,6 @@ impl ShardState {
         }
         let mut forestalled = None;
         if let Some(session) = self.sessions.get_mut(key) {
-            session.owner = claim.owner;
             let ends = session.ends.take();
             self.unschedule(key, ends);
             forestalled = self.cancel_will(key);
@@ -99,7 +98,7 @@ impl ShardState {
                 home: None,
                 kept_for: None,
                 ends: None,
-                owner: claim.owner,
+                owner: None,
             };
             self.names.insert(session.id);
             self.add_queue(key, session.id);
@@ -113,7 +112,9 @@ impl ShardState {
             SessionGrant { id: session.id, present: session.id != SessionId(epoch.0), home }
         });
         if let Some(grant) = grant {
+            self.set_owner(key, claim.owner);
             self.change_queue(grant.id, Queue::connection_began);
+            self.suspend_restriction(key, grant.id);
             self.clear_unseen(grant.id);
         }
         let entry = self.attached.get_mut(&claim.by);
@@ -151,6 +152,7 @@ impl ShardState {
         let mine = session.is_some_and(|(id, _)| self.sessions.get(key).is_some_and(|s| s.id == id));
         let has_served = leave.fire_will || leave.keep.is_none_or(|keep| keep.expiry.is_some());
         if let Some((id, _)) = session {
+            self.settle_restriction(key, id, has_served);
             self.change_queue(id, |queue| queue.connection_ended(has_served));
         }
         let goes_on = mine && self.keep(key, leave.keep);
@@ -197,8 +199,10 @@ impl ShardState {
 
     /// Ends a session, whether it is served or not.
     pub(crate) fn end_session(&mut self, key: &ClaimKey) {
-        if let Some(session) = self.sessions.get(key) {
-            self.end_queue(session.id.into(), Fate::SessionEnded);
+        if let Some(id) = self.sessions.get(key).map(|session| session.id) {
+            self.end_queue(id.into(), Fate::SessionEnded);
+            self.end_restriction(key, id);
+            self.set_owner(key, None);
         }
         let Some(session) = self.sessions.remove(key) else { return };
         self.end_note(NoteId::Session(session.id), Stage::Ended, false);
@@ -291,7 +295,7 @@ impl ShardState {
             let session = (key.broker, session.id);
             self.note_subscription(session, filter, (before, *options));
         }
-        self.recount(key.broker, |tally| tally.filter_bytes = tally.filter_bytes + more - less);
+        self.resize_filters(key, less, more);
     }
 
     /// Subscriptions of the session that `by` serves: those after `after`, as many as fit into an answer.

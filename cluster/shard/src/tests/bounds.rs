@@ -6,9 +6,10 @@ use bytes::Bytes;
 use rookery_base::ids::{
     BrokerId, Epoch, Incarnation, IncarnationNumber, NodeId, Nonce, Sequence, SessionId, WorkerId,
 };
+use rookery_base::level::Level;
 use rookery_base::limits::{SHARD_FILTER_BYTES, SHARD_SESSIONS};
 
-use crate::worker_api::{Home, Keep, Leave, SessionGrant};
+use crate::worker_api::{ANONYMOUS, Home, Keep, Leave, Owner, Ownership, SessionGrant};
 use crate::*;
 
 const A: Incarnation = Incarnation { node: NodeId(1), number: IncarnationNumber(1) };
@@ -48,6 +49,22 @@ impl Shard {
         let (nonce, heard) = (Nonce(self.nonce), Epoch(u64::MAX));
         let what = Proposal::Claim { key, nonce, clean_start: true, session_expiry: expiry, heard, will };
         self.propose(what, TWO)
+    }
+
+    /// Claims a session for `owner`, in a broker that may have eight.
+    fn claim_as(&mut self, owner: Option<Owner>, client: &str) -> bool {
+        self.nonce += 1;
+        let what = Proposal::OwnedClaim {
+            key: key(B, client),
+            nonce: Nonce(self.nonce),
+            clean_start: false,
+            session_expiry: 100,
+            heard: Epoch(u64::MAX),
+            will: None,
+            connection: None,
+            ownership: Ownership { owner, is_chosen: true, is_shared: true },
+        };
+        self.propose(what, ShardLimits { sessions: 8, ..TWO }) != FULL
     }
 
     /// Loses the client's connection. Its session expires after `expiry` seconds.
@@ -200,4 +217,26 @@ fn what_a_deleted_broker_left_is_removed_in_parts() {
     s.pass(100_000);
     assert_eq!(s.state.firing.len(), 1);
     assert_eq!(s.state.sessions.len(), 0);
+}
+
+#[test]
+fn an_identity_with_all_sessions_and_filters_leaves_half_as_many_to_the_others() {
+    let mut s = Shard::default();
+    let fill = |s: &mut Shard, owner, name| (0..20).filter(|n| s.claim_as(owner, &format!("{name}{n}"))).count();
+    s.apply(Command::Level { to: Level::QUEUES_IN_USE });
+    assert_eq!(fill(&mut s, Some(ANONYMOUS), "guest"), 8);
+    assert_eq!(fill(&mut s, Owner::new(7), "device"), 0, "as a replica of 0.2.0 decides");
+    s.apply(Command::Level { to: Level::IDENTITY_SHARES });
+    assert!(!s.claim_as(Some(ANONYMOUS), "late") && s.claim_as(None, "token"));
+    assert_eq!(fill(&mut s, Owner::new(7), "device"), 3);
+
+    let mut subscribe = |client| ["one", "two", "six"].map(|it| s.subscribe(&key(B, client), it, true) != FULL);
+    assert_eq!(subscribe("guest0"), [true, true, false]);
+    assert_eq!(subscribe("device0"), [true, false, false]);
+
+    s.lose(key(B, "guest0"), 100);
+    assert!(s.claim_as(Owner::new(7), "guest0"), "the session changes its owner");
+    s.apply(Command::Expire { incarnation: A });
+    s.apply(Command::Forget { broker: B });
+    assert!(s.state.identities.is_empty());
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use rookery_base::ids::{Epoch, Nonce, WorkerId};
 use rookery_base::limits::MAX_WILL_BYTES;
+use rookery_base::topics::ReadRights;
 use rookery_shard::worker_api::{ClaimEvent, Membership, Subscription, SubscriptionChanges};
 use rookery_shard::{ClaimKey, Claimant, Outcome, Proposal, Refusal, Resumption};
 
@@ -30,12 +31,13 @@ pub struct Query {
 
 #[derive(Debug)]
 enum Phase {
-    /// The shard stores `left`, part by part. `stored` says whether it has stored all parts so far. Then the session
-    /// joins or leaves the `shares`, in their shards.
+    /// The shard stores `rights`, and `left` part by part. `stored` says whether it has stored all so far. Then the
+    /// session joins or leaves the `shares`, in their shards.
     Storing {
         nonce: Nonce,
         epoch: Epoch,
         token: u64,
+        rights: Option<ReadRights>,
         left: VecDeque<Changes>,
         shares: VecDeque<(Arc<str>, Membership)>,
         stored: bool,
@@ -59,9 +61,12 @@ impl Query {
     /// Stores changes of subscriptions. `holder` is the holder of the claim and its worker. Answered by
     /// [`ClaimEvent::Persisted`] or [`ClaimEvent::OverQuota`].
     pub fn store(holder: (Claimant, WorkerId), changes: SubscriptionChanges) -> Self {
-        let ((by, worker), SubscriptionChanges { broker, client, epoch, nonce, token, changes, shares }) =
+        let ((by, worker), SubscriptionChanges { broker, client, epoch, nonce, token, changes, shares, rights }) =
             (holder, changes);
-        let phase = Phase::Storing { nonce, epoch, token, left: parts(changes), shares: shares.into(), stored: true };
+        // Without them, the queue also gets forbidden messages, which the worker withholds.
+        let rights = rights.filter(|rights| rights.bytes() <= CHANGES_BYTES);
+        let phase =
+            Phase::Storing { nonce, epoch, token, rights, left: parts(changes), shares: shares.into(), stored: true };
         Self { key: ClaimKey { broker, client }, by, worker, phase }
     }
 
@@ -76,7 +81,10 @@ impl Query {
     pub fn step(&mut self) -> Step {
         let (key, by) = (self.key.clone(), self.by);
         match &mut self.phase {
-            Phase::Storing { nonce, epoch, token, left, shares, stored } => {
+            Phase::Storing { nonce, epoch, token, rights, left, shares, stored } => {
+                if let Some(rights) = rights.take() {
+                    return Step::Propose(Proposal::Restrict { key, nonce: *nonce, epoch: *epoch, rights });
+                }
                 if let Some(changes) = left.pop_front() {
                     return Step::Propose(Proposal::Subscribe { key, nonce: *nonce, epoch: *epoch, changes });
                 }
@@ -176,6 +184,7 @@ mod tests {
             token: 7,
             changes,
             shares: Vec::new(),
+            rights: None,
         };
         Query::store((BY, WORKER), changes)
     }

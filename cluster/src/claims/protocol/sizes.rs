@@ -44,6 +44,7 @@ pub(super) fn bytes_of(proposal: &Proposal) -> usize {
             let filter = progress.retained_queued.as_ref().map_or(0, |filter| filter.len());
             key.client.len() + filter + ranges.iter().sum::<usize>() * RANGE_BYTES + identifiers * IDENTIFIERS_BYTES
         }
+        Proposal::Restrict { key, rights, .. } => key.client.len() + rights.bytes(),
         Proposal::Share { key, membership } => key.client.len() + membership.client.len(),
         Proposal::Recall { key, after, .. } | Proposal::Describe { key, after, .. } => {
             key.client.len() + after.as_ref().map_or(0, |after| after.len())

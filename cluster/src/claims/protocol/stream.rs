@@ -308,6 +308,7 @@ fn bounded(command: Command, limits: impl Fn(BrokerId) -> Option<ShardLimits>) -
         Proposal::Claim { key, session_expiry: 1.., .. }
         | Proposal::WatchedClaim { key, session_expiry: 1.., .. }
         | Proposal::OwnedClaim { key, session_expiry: 1.., .. }
+        | Proposal::Restrict { key, .. }
         | Proposal::Subscribe { key, .. } => limits(key.broker),
         _ => None,
     };

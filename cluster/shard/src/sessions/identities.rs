@@ -1,0 +1,70 @@
+//! What each identity has of its broker's limits in a shard. [`Holdings`] has the rule by which they share.
+
+use rookery_base::ids::BrokerId;
+use rookery_base::level::Level;
+use rookery_base::quota::Holdings;
+
+use crate::worker_api::Owner;
+use crate::{ClaimKey, ShardLimits, ShardState};
+
+/// The sessions of one broker that have an owner.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Identities {
+    sessions: Holdings<Owner>,
+    filter_bytes: Holdings<Owner>,
+}
+
+impl ShardState {
+    /// The broker's `limits` as they apply to the sessions of `owner`.
+    pub(crate) fn limits_for(&self, broker: BrokerId, owner: Option<Owner>, mut limits: ShardLimits) -> ShardLimits {
+        if self.level >= Level::IDENTITY_SHARES
+            && let Some(held) = self.identities.get(&broker)
+        {
+            limits.sessions = held.sessions.limit_for(owner, limits.sessions.into()).try_into().unwrap_or(u32::MAX);
+            limits.filter_bytes = held.filter_bytes.limit_for(owner, limits.filter_bytes);
+        }
+        limits
+    }
+
+    /// Changes the owner of a session, if the client has one.
+    pub(crate) fn set_owner(&mut self, key: &ClaimKey, owner: Option<Owner>) {
+        let Some(session) = self.sessions.get_mut(key).filter(|session| session.owner != owner) else { return };
+        let bytes = session.filter_bytes() + self.restrictions.bytes_of(session.id);
+        let held = self.identities.entry(key.broker).or_default();
+        if let Some(former) = std::mem::replace(&mut session.owner, owner) {
+            held.sessions.resize(former, 1, 0);
+            held.filter_bytes.resize(former, bytes, 0);
+        }
+        if let Some(owner) = owner {
+            held.add(owner, bytes);
+        } else if held.sessions.is_empty() {
+            self.identities.remove(&key.broker);
+        }
+    }
+
+    /// Counts that a session has replaced filters of `old` bytes by filters of `new` bytes.
+    pub(crate) fn resize_filters(&mut self, key: &ClaimKey, old: u64, new: u64) {
+        self.recount(key.broker, |tally| tally.filter_bytes = tally.filter_bytes + new - old);
+        if let Some(held) = self.identities.get_mut(&key.broker)
+            && let Some(owner) = self.sessions.get(key).and_then(|session| session.owner)
+        {
+            held.filter_bytes.resize(owner, old, new);
+        }
+    }
+
+    /// Counts the sessions of a snapshot, without their restrictions.
+    pub(crate) fn count_identities(&mut self) {
+        for (key, session) in &self.sessions {
+            if let Some(owner) = session.owner {
+                self.identities.entry(key.broker).or_default().add(owner, session.filter_bytes());
+            }
+        }
+    }
+}
+
+impl Identities {
+    fn add(&mut self, owner: Owner, filter_bytes: u64) {
+        self.sessions.resize(owner, 0, 1);
+        self.filter_bytes.resize(owner, 0, filter_bytes);
+    }
+}

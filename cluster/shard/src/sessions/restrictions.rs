@@ -1,0 +1,122 @@
+//! Keeps messages out of the queue of a session whose client may not read them. Only a session whose filters exceed its
+//! rights has such a *restriction*. The worker still checks each message that it delivers.
+//!
+//! Rules:
+//! 1. The next connection may have other rights, so its claim suspends the restriction.
+//! 2. If that connection needs one, it stores its own before CONNACK.
+//! 3. A suspended restriction ends with a connection that was served, and applies again after one that was not.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use rookery_base::ids::{Epoch, QueueId, SessionId};
+use rookery_base::topics::ReadRights;
+use serde::{Deserialize, Serialize};
+
+use crate::{ClaimKey, Claimant, Outcome, Refusal, ShardLimits, ShardState};
+
+/// The restrictions of a shard, by the queues of their sessions.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Restrictions(BTreeMap<QueueId, Restriction>);
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Restriction {
+    rights: ReadRights,
+    is_suspended: bool,
+}
+
+impl Restrictions {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Whether the queue may get messages with this topic.
+    pub(crate) fn allow(&self, queue: QueueId, topic: &str) -> bool {
+        self.rights(queue).is_none_or(|rights| rights.allow(topic))
+    }
+
+    /// The parts of a subscription's filter whose publishes are refused while the queue is full.
+    pub(crate) fn narrow(&self, queue: QueueId, filter: &Arc<str>) -> BTreeSet<Arc<str>> {
+        self.rights(queue).map_or_else(|| [filter.clone()].into(), |rights| rights.narrow(filter))
+    }
+
+    /// What a session's restriction counts against the limit of filters, in bytes.
+    pub(crate) fn bytes_of(&self, session: SessionId) -> u64 {
+        self.0.get(&session.into()).map_or(0, |it| it.rights.bytes() as u64)
+    }
+
+    fn rights(&self, queue: QueueId) -> Option<&ReadRights> {
+        self.0.get(&queue).filter(|it| !it.is_suspended).map(|it| &it.rights)
+    }
+}
+
+impl ShardState {
+    /// Restricts the session that `by` serves.
+    pub(crate) fn restrict(
+        &mut self,
+        key: &ClaimKey,
+        by: Claimant,
+        epoch: Epoch,
+        rights: ReadRights,
+        limits: Option<ShardLimits>,
+    ) -> Outcome {
+        let serves = self.holder(key).is_some_and(|held| held.claim.by == by && held.epoch == epoch);
+        let (true, Some(session)) = (serves, self.sessions.get(key)) else {
+            return Outcome::Refused(Refusal::Superseded);
+        };
+        let old = self.restrictions.bytes_of(session.id);
+        if limits.is_some_and(|limits| !self.has_room_for_filters(key, session, old, rights.bytes() as u64, limits)) {
+            return Outcome::Refused(Refusal::QuotaExceeded);
+        }
+        self.set_restriction(key, session.id, Some(Restriction { rights, is_suspended: false }));
+        Outcome::Done
+    }
+
+    /// Rule 1: a connection has got the session.
+    pub(crate) fn suspend_restriction(&mut self, key: &ClaimKey, session: SessionId) {
+        if let Some(rights) = self.restrictions.rights(session.into()).cloned() {
+            self.set_restriction(key, session, Some(Restriction { rights, is_suspended: true }));
+        }
+    }
+
+    /// Rule 3: the session's connection has ended.
+    pub(crate) fn settle_restriction(&mut self, key: &ClaimKey, session: SessionId, was_served: bool) {
+        if let Some(Restriction { rights, is_suspended: true }) = self.restrictions.0.get(&session.into()) {
+            let renewed = (!was_served).then(|| Restriction { rights: rights.clone(), is_suspended: false });
+            self.set_restriction(key, session, renewed);
+        }
+    }
+
+    pub(crate) fn end_restriction(&mut self, key: &ClaimKey, session: SessionId) {
+        self.set_restriction(key, session, None);
+    }
+
+    fn set_restriction(&mut self, key: &ClaimKey, session: SessionId, restriction: Option<Restriction>) {
+        let queue = session.into();
+        if self.restrictions.0.get(&queue) == restriction.as_ref() {
+            return;
+        }
+        // The filters that a full queue announces depend on its restriction.
+        let reached = self.limits_refused_by(queue);
+        self.stop_refusing(queue);
+        let old = self.restrictions.bytes_of(session);
+        match restriction {
+            Some(restriction) => self.restrictions.0.insert(queue, restriction),
+            None => self.restrictions.0.remove(&queue),
+        };
+        self.resize_filters(key, old, self.restrictions.bytes_of(session));
+        if let Some(limits) = reached {
+            self.refuse_if_full(queue, limits);
+        }
+    }
+
+    /// Adds and counts the restrictions of a snapshot.
+    pub(crate) fn restore_restrictions(&mut self, restrictions: Restrictions) {
+        for (queue, restriction) in restrictions.0 {
+            if let Some(key) = self.queue(queue).map(|queue| queue.owner.clone()) {
+                self.resize_filters(&key, 0, restriction.rights.bytes() as u64);
+                self.restrictions.0.insert(queue, restriction);
+            }
+        }
+    }
+}
