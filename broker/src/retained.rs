@@ -48,7 +48,7 @@ impl Retaining for Keeper {
         self.store.next_time()
     }
 
-    fn admit(&self, broker: BrokerId, topic: &str, bytes: Option<usize>) -> Result<(Time, UnixMillis), Unkept> {
+    fn admit(&self, broker: BrokerId, topic: &str, bytes: Option<&[u8]>) -> Result<(Time, UnixMillis), Unkept> {
         if let Some(bytes) = bytes {
             self.store.room(broker, topic, bytes)?;
         }

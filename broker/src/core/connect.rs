@@ -11,6 +11,7 @@ use super::read::Fault;
 use super::refusals::OTHER_OWNER;
 use super::tenants::{of_session, of_will};
 use super::view::Principal;
+use super::will::owner;
 use super::{Admitted, ConnKey, Core, Effect, View};
 use crate::mqtt::codec::{Packet, PacketType, ReasonCode, Sender, decode};
 use crate::mqtt::session::{Ending, Session, allow, connect};
@@ -102,7 +103,8 @@ impl Core {
         });
         let (is_will_dropped, will) = (has_forbidden_will && will.is_some(), will.filter(|_| !has_forbidden_will));
         let will_bytes = will.as_ref().map_or(0, |(message, _)| message.len());
-        let will = will.map(|(message, delay)| ClaimWill { message, delay });
+        let will_owner = if connect.will.as_ref().is_some_and(|will| will.retain) { ownership.owner } else { None };
+        let will = will.map(|(message, delay)| ClaimWill { message: owner::append(message, will_owner), delay });
         let watched = self.describe_connection(key, connect, &admitted);
         if is_will_dropped {
             self.note_refused_connect(key, Some(broker), &client, WILL_DROPPED);

@@ -15,7 +15,7 @@ use bytes::{Bytes, BytesMut};
 use rookery_base::clock::{Moment, UnixMillis};
 use rookery_base::ids::{BrokerId, ClientId};
 use rookery_base::limits::USUAL_PACKET_BYTES;
-use rookery_shard::worker_api::FiringWill;
+use rookery_shard::worker_api::{FiringWill, Owner};
 
 pub(super) use self::held::{Asked, Author, Held, HeldMessages};
 use super::dropped::Missed;
@@ -65,6 +65,8 @@ pub struct ProgramPublish {
     pub broker: BrokerId,
     /// Who publishes it.
     pub client: ClientId,
+    /// The identity that has chosen the client ID.
+    pub owner: Option<Owner>,
     /// The credential.
     pub jti: Option<Arc<str>>,
     /// An encoded MQTT 5 PUBLISH with its full topic.
@@ -111,10 +113,10 @@ impl Core {
             });
             match (asked, passed) {
                 (Asked::Message(held), Ok(packet)) => self.held.keep_ready(Held { packet, ..held }),
-                (Asked::Will { token, broker, will, .. }, Ok(message)) => {
+                (Asked::Will { token, broker, will, owner, .. }, Ok(message)) => {
                     // The client published these before.
                     self.publish_ready(now, out);
-                    self.on_will(now, token, broker, &FiringWill { message, ..will }, None, out);
+                    self.on_will(now, token, broker, (&FiringWill { message, ..will }, owner), None, out);
                 }
                 (asked, Err(why)) => self.drop_asked(now, asked, why, out),
             }
@@ -186,8 +188,8 @@ impl Core {
             let settings = view.settings(asked.broker());
             let delivers = settings.and_then(|it| it.hook.clone()).is_none_or(|hook| hook.deliver_on_failure);
             match asked {
-                Asked::Will { token, broker, will, .. } if delivers => {
-                    self.on_will(now, token, broker, &will, None, out);
+                Asked::Will { token, broker, will, owner, .. } if delivers => {
+                    self.on_will(now, token, broker, (&will, owner), None, out);
                 }
                 asked => self.drop_asked(now, asked, FAILED, out),
             }

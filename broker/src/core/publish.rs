@@ -113,7 +113,9 @@ impl Core {
             message.properties = Forwardable::stored(stamped);
         }
         let from = (Source::Client(key), tenant);
-        let mut origin = Origin::client(from, client.id(), settings.shared_strategy, &message, self.traces.are_on());
+        let owner = client.admitted().ownership.owner;
+        let mut origin =
+            Origin::client(from, client.id(), owner, settings.shared_strategy, &message, self.traces.are_on());
         origin.packet_id = publish.packet_id;
         // The packet may stop here and be handled again later: all changes so far would be the same then.
         let plan = match self.plan(now, &origin, matches, &message) {

@@ -8,7 +8,6 @@
 //! - Batches go to the store before subscribers' reads. So the reads find this worker's own publishes.
 
 mod confirm;
-mod publisher;
 mod read;
 
 use std::borrow::Cow;
@@ -21,10 +20,10 @@ use bytes::BytesMut;
 use rookery_base::clock::{Moment, UnixMillis};
 use rookery_base::ids::BrokerId;
 use rookery_shard::worker_api::{Holder, Replicas, Retained};
+pub(super) use rookery_storage::retained::Publisher;
 use rookery_storage::retained::{Record, Time};
 
 use self::confirm::Unconfirmed;
-pub(super) use self::publisher::Publisher;
 use super::keys::{RouteIndex, TenantIndex};
 use super::routes::Waiter;
 use super::{ConnKey, Core, DropReason, Effect, Unkept};
@@ -41,11 +40,11 @@ pub trait Retaining: Send + Sync + fmt::Debug {
     /// The hybrid time for a message that is published now.
     fn time(&self) -> Time;
     /// Checks whether a message may be stored. Returns its hybrid time, and the cluster time, from which its expiry
-    /// counts. `bytes`: the message's size; `None` for a deletion.
+    /// counts. `bytes`: its stored form; `None` for a deletion.
     ///
     /// # Errors
     /// Why the message is not stored.
-    fn admit(&self, broker: BrokerId, topic: &str, bytes: Option<usize>) -> Result<(Time, UnixMillis), Unkept>;
+    fn admit(&self, broker: BrokerId, topic: &str, bytes: Option<&[u8]>) -> Result<(Time, UnixMillis), Unkept>;
     /// The topic's record in the store: a message or a tombstone. Pending while it is fetched from disk.
     fn record(&self, broker: BrokerId, topic: &str) -> Poll<Option<Record>>;
 }
@@ -186,7 +185,7 @@ impl Core {
                 Ending::with(ReasonCode::IMPLEMENTATION_SPECIFIC, "a retained message cannot be encoded")
             })?;
         }
-        let bytes = (!body.is_empty()).then_some(body.len());
+        let bytes = (!body.is_empty()).then_some(&body[..]);
         let broker = self.tenants[tenant].broker();
         let lacks_disk = self.feeds.refusals().lacks_any_disk(broker);
         let admitted = if lacks_disk && !body.is_empty() {
@@ -207,7 +206,7 @@ impl Core {
             }
         };
         let expires = message.expiry.map(|seconds| UnixMillis(now.0.saturating_add(u64::from(seconds) * 1000)));
-        let kept = bytes.map(|_| body.freeze());
+        let kept = (!body.is_empty()).then(|| body.freeze());
         Ok(Some(Arc::new(Retained { time, by: None, topic: message.topic.into(), expires, message: kept, durable })))
     }
 

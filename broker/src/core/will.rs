@@ -1,6 +1,7 @@
 //! Publishes wills. The node that leads a client's shard gives the will to one of its workers. The shard waits until
 //! the will is accepted, like a client for its acknowledgement (R16).
 
+pub(super) mod owner;
 mod seen;
 
 use std::borrow::Cow;
@@ -8,7 +9,7 @@ use std::collections::BTreeMap;
 
 use rookery_base::clock::Moment;
 use rookery_base::ids::BrokerId;
-use rookery_shard::worker_api::FiringWill;
+use rookery_shard::worker_api::{FiringWill, Owner};
 
 use self::seen::SeenWills;
 use super::clients::Clients;
@@ -124,10 +125,11 @@ impl Core {
         out: &mut Vec<Effect>,
     ) {
         let settings = view.settings(broker).unwrap_or_default();
+        let (packet, owner) = owner::split_off(&will.message);
         let stamped =
-            publish_in(&will.message).and_then(|it| encoded(&it, it.topic, (&settings, &will.client), Forwarded::All));
-        let will = FiringWill { message: stamped.unwrap_or_else(|| will.message.clone()), ..will.clone() };
-        self.on_will(now, token, broker, &will, settings.hook.as_deref(), out);
+            publish_in(&packet).and_then(|it| encoded(&it, it.topic, (&settings, &will.client), Forwarded::All));
+        let will = FiringWill { message: stamped.unwrap_or(packet), ..will.clone() };
+        self.on_will(now, token, broker, (&will, owner), settings.hook.as_deref(), out);
     }
 
     pub(super) fn on_will(
@@ -135,7 +137,7 @@ impl Core {
         now: Moment,
         token: u64,
         broker: BrokerId,
-        will: &FiringWill,
+        (will, owner): (&FiringWill, Option<Owner>),
         hook: Option<&HookTopics>,
         out: &mut Vec<Effect>,
     ) {
@@ -160,7 +162,7 @@ impl Core {
         }
         if hook.is_some_and(|hook| hook.selects(publish.topic)) {
             return match self.held.has_room(broker, will.message.len()) {
-                true => self.ask_hook(now, Asked::Will { token, broker, will: will.clone(), since: now }, None),
+                true => self.ask_hook(now, Asked::Will { token, broker, will: will.clone(), owner, since: now }, None),
                 false => out.push(Effect::WillRefused { token }),
             };
         }
@@ -168,8 +170,14 @@ impl Core {
         let mut message = Message::new(publish.topic, &publish);
         message.will = Some(WillKey { name: will.name, client: Some(Publisher::of(&will.client).hash()) });
         let (from, strategy) = ((Source::Will(number), tenant), self.tenants[tenant].strategy());
-        let mut origin =
-            Origin::client(from, &will.client, strategy, &message, self.traces.are_on() || self.samplers.are_on());
+        let mut origin = Origin::client(
+            from,
+            &will.client,
+            owner,
+            strategy,
+            &message,
+            self.traces.are_on() || self.samplers.are_on(),
+        );
         origin.time = will.time;
         let matches = self.tenants[tenant].matches(publish.topic);
         let plan = self.plan(now, &origin, matches, &message).ok();

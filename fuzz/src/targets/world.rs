@@ -46,7 +46,7 @@ impl Retaining for Keeper {
         Time(9)
     }
 
-    fn admit(&self, _: BrokerId, _: &str, _: Option<usize>) -> Result<(Time, UnixMillis), Unkept> {
+    fn admit(&self, _: BrokerId, _: &str, _: Option<&[u8]>) -> Result<(Time, UnixMillis), Unkept> {
         Err(Unkept::LimitReached)
     }
 

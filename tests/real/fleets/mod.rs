@@ -3,6 +3,7 @@
 mod certificates;
 mod mosquitto;
 mod servers;
+mod shares;
 mod sizes;
 mod users;
 

@@ -9,7 +9,7 @@ use rookery_base::clock::Moment;
 use rookery_base::ids::{BrokerId, ClientId, IngestId};
 use rookery_base::limits::PUBLISH_TIMEOUT;
 use rookery_base::topics::ShareStrategy;
-use rookery_shard::worker_api::{ClientKey, FiringWill};
+use rookery_shard::worker_api::{ClientKey, FiringWill, Owner};
 use rookery_storage::retained::Time;
 
 use super::HookMessage;
@@ -38,6 +38,8 @@ pub enum Author {
 pub struct Held {
     pub broker: BrokerId,
     pub client: ClientId,
+    /// The identity that has chosen the client ID.
+    pub owner: Option<Owner>,
     /// An MQTT 5 PUBLISH.
     pub packet: Bytes,
     pub author: Author,
@@ -64,7 +66,7 @@ pub enum Asked {
     /// A message.
     Message(Held),
     /// A will. `token` identifies it in the answer to the shard's driver.
-    Will { token: u64, broker: BrokerId, will: FiringWill, since: Moment },
+    Will { token: u64, broker: BrokerId, will: FiringWill, owner: Option<Owner>, since: Moment },
 }
 
 impl Asked {

@@ -71,6 +71,7 @@ impl Core {
         let held = Held {
             broker,
             client: publish.client.clone(),
+            owner: publish.owner,
             packet,
             author: Author::Program { ticket },
             strategy: settings.shared_strategy,

@@ -67,6 +67,7 @@ impl Core {
         let mut origin = Origin::client(
             (source, tenant),
             &held.client,
+            held.owner,
             held.strategy,
             &message,
             self.traces.are_on() || self.samplers.are_on(),

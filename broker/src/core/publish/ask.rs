@@ -47,6 +47,7 @@ impl Core {
         let (tenant, settings) = (client.tenant(), client.settings().clone());
         let (broker, id, jti) = (client.broker(), client.id().clone(), client.admitted().jti.clone());
         let ingest = client.admitted().ingest();
+        let owner = client.admitted().ownership.owner;
         if settings.publishes_per_second > 0
             && let Err(why) = client.may_publish_now(now)
         {
@@ -79,7 +80,7 @@ impl Core {
         }
         let author = Author::Client { conn: key, ack };
         let (strategy, time) = (settings.shared_strategy, self.time_on_arrival(publish.retain));
-        let held = Held { broker, client: id, packet, author, strategy, since: now, time, ingest };
+        let held = Held { broker, client: id, owner, packet, author, strategy, since: now, time, ingest };
         self.ask_hook(now, Asked::Message(held), Some(jti));
         Ok(Taken::Yes)
     }

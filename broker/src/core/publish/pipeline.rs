@@ -12,7 +12,7 @@ use std::sync::Arc;
 use rookery_base::clock::Moment;
 use rookery_base::ids::ClientId;
 use rookery_base::topics::ShareStrategy;
-use rookery_shard::worker_api::{Holder, Retained};
+use rookery_shard::worker_api::{Holder, Owner, Retained};
 use rookery_storage::retained::Time;
 
 use super::append::Shards;
@@ -70,6 +70,7 @@ impl Origin {
     pub fn client(
         (source, tenant): (Source, TenantIndex),
         client: &ClientId,
+        owner: Option<Owner>,
         strategy: ShareStrategy,
         message: &Message<'_>,
         is_traced: bool,
@@ -78,7 +79,7 @@ impl Origin {
             source,
             tenant,
             selection: Selection::of(strategy, client, message),
-            publisher: message.retain.then(|| Publisher::of(client)),
+            publisher: message.retain.then(|| Publisher::of(client).owned_by(owner)),
             traced: is_traced.then(|| client.clone()),
             session: if let Source::Client(key) = source { Some(key) } else { None },
             time: None,

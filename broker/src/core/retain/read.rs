@@ -180,7 +180,7 @@ impl Core {
         message.expiry = left;
         if client.has_seen(&message)
             || client.admitted().acl.hides(message.topic)
-            || options.no_local && by == Some(Publisher::of(client.id()))
+            || options.no_local && by.map(Publisher::hash) == Some(Publisher::of(client.id()).hash())
         {
             return;
         }

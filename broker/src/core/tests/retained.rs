@@ -39,7 +39,7 @@ impl Retaining for Keeper {
         Time(self.time.fetch_add(1, Ordering::AcqRel))
     }
 
-    fn admit(&self, _: BrokerId, _: &str, bytes: Option<usize>) -> Result<(Time, UnixMillis), Unkept> {
+    fn admit(&self, _: BrokerId, _: &str, bytes: Option<&[u8]>) -> Result<(Time, UnixMillis), Unkept> {
         if let Some(unkept) = self.unkept.filter(|_| bytes.is_some()) {
             return Err(unkept);
         }

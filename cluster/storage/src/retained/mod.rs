@@ -17,6 +17,7 @@
 mod catch_up;
 mod comparison;
 mod digest;
+mod publisher;
 mod ranges;
 mod record;
 mod replication;
@@ -31,6 +32,7 @@ mod tree;
 pub use catch_up::CatchUp;
 pub use comparison::{Ask, Comparison, Copied, CopyEffect, Next};
 pub use digest::{BUCKETS, Digests};
+pub use publisher::Publisher;
 pub use ranges::{Part, Range};
 pub use record::{Record, Stamp, Time};
 pub use replication::Replication;

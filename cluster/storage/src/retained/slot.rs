@@ -5,7 +5,11 @@ use rookery_base::clock::UnixMillis;
 use rookery_base::ids::NodeId;
 
 use super::digest::weight;
+use super::publisher::{Identity, Publisher};
 use super::{Record, Stamp, Time};
+
+/// From this kind on, an encoded slot has a message, and the kind also says its identity.
+const WITH_IDENTITY: u64 = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Slot {
@@ -32,6 +36,8 @@ pub(super) enum Content {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Body {
     pub len: usize,
+    /// For whom it counts. Unknown in an index file of version 1.
+    pub identity: Option<Identity>,
     /// The message's part of the digests, and its checksum on disk.
     pub weight: u64,
     pub expires: Option<UnixMillis>,
@@ -44,7 +50,8 @@ impl Slot {
     pub fn of(topic: &str, record: &Record, epoch: u64, arrived: u64) -> Self {
         let content = record.message.as_ref().map_or(Content::Tombstone { arrived }, |message| {
             let weight = weight(topic, record.stamp, message);
-            Content::Message(Body { len: message.len(), weight, expires: record.expires, offsets: [0; 2] })
+            let identity = Publisher::identity_in(message);
+            Content::Message(Body { len: message.len(), identity, weight, expires: record.expires, offsets: [0; 2] })
         });
         Self { stamp: record.stamp, epoch, content }
     }
@@ -68,8 +75,9 @@ impl Slot {
         out.put_u64_le(self.stamp.time.0);
         put_numbers(out, &[self.stamp.node.0, self.epoch]);
         match self.content {
-            Content::Message(Body { len, weight, expires, offsets }) => {
-                put_numbers(out, &[0, len as u64, offsets[0], offsets[1]]);
+            Content::Message(Body { len, identity, weight, expires, offsets }) => {
+                let kind = identity.map_or(0, |identity| WITH_IDENTITY + u64::from(identity));
+                put_numbers(out, &[kind, len as u64, offsets[0], offsets[1]]);
                 out.put_u64_le(weight);
                 put_numbers(out, expires.map(|at| at.0).as_slice());
             }
@@ -83,7 +91,8 @@ impl Slot {
         let stamp = Stamp { time: Time(from.try_get_u64_le().ok()?), node: NodeId(take_number(from)?) };
         let epoch = take_number(from)?;
         let content = match take_number(from)? {
-            0 => Content::Message(Body {
+            kind @ (0 | WITH_IDENTITY..) => Content::Message(Body {
+                identity: kind.checked_sub(WITH_IDENTITY).map(Identity::try_from).transpose().ok()?,
                 len: take_number(from)? as usize,
                 offsets: [take_number(from)?, take_number(from)?],
                 weight: from.try_get_u64_le().ok()?,
@@ -91,7 +100,6 @@ impl Slot {
             }),
             1 => Content::Tombstone { arrived: take_number(from)? },
             2 => Content::Lost { arrived: take_number(from)?, until: UnixMillis(take_number(from)?) },
-            _ => return None,
         };
         Some(Self { stamp, epoch, content })
     }

@@ -2,6 +2,7 @@
 
 mod bodies;
 mod cache;
+mod identities;
 mod read;
 mod shares;
 mod snapshot;
@@ -18,6 +19,7 @@ use rookery_base::quota::Holder;
 use self::bodies::Unwritten;
 pub(super) use self::bodies::{Offsets, Stored};
 use self::cache::Cache;
+use self::identities::Identities;
 pub use self::read::{Cursor, Found, Page, Pages};
 use self::shares::Shares;
 pub(super) use self::snapshot::Piece;
@@ -56,6 +58,7 @@ pub struct Table {
 pub(super) struct Topics {
     tree: Tree,
     digests: Digests,
+    identities: Identities,
     totals: Totals,
 }
 
@@ -150,7 +153,12 @@ pub struct RetainedFull;
 
 impl Default for Topics {
     fn default() -> Self {
-        Self { tree: Tree::default(), digests: [0; BUCKETS], totals: Totals::default() }
+        Self {
+            tree: Tree::default(),
+            digests: [0; BUCKETS],
+            identities: Identities::default(),
+            totals: Totals::default(),
+        }
     }
 }
 
@@ -196,6 +204,7 @@ impl Table {
         let weight = |slot: Option<Slot>| slot.and_then(|slot| Some(slot.body()?.weight)).unwrap_or(0);
         let sum = &mut topics.digests[bucket(name)];
         *sum = sum.wrapping_sub(weight(old)).wrapping_add(weight(new));
+        topics.identities.replace(name, old, new);
         let before = topics.totals;
         topics.totals.replace(Totals::of_slot(name, old), Totals::of_slot(name, new));
         let after = topics.totals;
@@ -224,7 +233,7 @@ impl Table {
     pub fn room(&self, broker: BrokerId, name: &str, bytes: usize, bounds: Bounds) -> Result<(), RetainedFull> {
         let (held, new) = (self.totals_of(broker), Totals::of(name, Some(bytes)));
         let replaces = |old: Totals| {
-            held.bytes - old.bytes + new.bytes <= bounds.bytes
+            (new.bytes <= old.bytes || held.bytes - old.bytes + new.bytes <= bounds.bytes)
                 && (old.messages > 0 || held.messages < bounds.messages)
                 && (old.records > 0 || held.records < bounds.records)
                 && self.has_share(broker, old, new)

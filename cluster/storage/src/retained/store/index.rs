@@ -15,10 +15,11 @@ use super::file::{NewFile, Position, Scanner};
 use crate::retained::Table;
 use crate::retained::table::{Piece, Space};
 
-const VERSION: u8 = 1;
+/// Version 1 has no identities.
+const VERSION: u8 = 2;
 /// Pieces in one batch. A leaf with usual topics has about 2 KiB.
 const PIECES: usize = 512;
-/// A batch with this many bytes of leaves takes no further piece.
+/// A batch with this many bytes takes no further piece.
 const BATCH_BYTES: usize = 1 << 20;
 
 pub(super) type Snapshot = Box<dyn Iterator<Item = Piece> + Send>;
@@ -55,7 +56,11 @@ impl Indexing {
             && bytes < BATCH_BYTES
             && let Some(piece) = self.snapshot.next()
         {
-            bytes += if let Piece::Leaf(leaf) = &piece { leaf.len() } else { 0 };
+            bytes += match &piece {
+                Piece::Leaf(leaf) => leaf.len(),
+                Piece::Identities { bytes, .. } => size_of_val(&bytes[..]),
+                _ => 0,
+            };
             pieces.push(piece);
         }
         if pieces.is_empty() { Ok(false) } else { put(&mut self.new, &pieces).map(|_| true) }
@@ -75,7 +80,7 @@ fn take<T: DeserializeOwned>(from: &mut Scanner<'_>, salt: u64, next: &mut Posit
 /// `None` if the index cannot be used, for whatever reason: the file of records has everything.
 pub(super) fn read(file: &dyn DiskFile, salt: u64, space: Space, now: Moment) -> Option<(Head, Table)> {
     let (mut scanner, mut next) = (Scanner::new(file).ok()?, Position::FIRST);
-    let (VERSION, head) = take(&mut scanner, salt, &mut next)? else { return None };
+    let (1..=VERSION, head) = take(&mut scanner, salt, &mut next)? else { return None };
     let pieces = std::iter::from_fn(|| take::<Vec<Piece>>(&mut scanner, salt, &mut next)).flatten();
     Some((head, Table::load(space, now, pieces)?))
 }

@@ -219,13 +219,15 @@ impl Store {
         self.shared.table.write().assign(broker, namespace);
     }
 
-    /// Checks that the broker may store this message.
+    /// Checks that the broker may store this message, which begins with its [`Publisher`](super::Publisher).
     ///
     /// # Errors
     /// [`RetainedFull`].
-    pub fn room(&self, broker: BrokerId, topic: &str, bytes: usize) -> Result<(), RetainedFull> {
+    pub fn room(&self, broker: BrokerId, topic: &str, message: &[u8]) -> Result<(), RetainedFull> {
         let bounds = self.shared.bounds.read().get(&broker).copied().unwrap_or_default();
-        self.shared.table.read().room(broker, topic, bytes, bounds)
+        let table = self.shared.table.read();
+        let room = |bounds| table.room(broker, topic, message.len(), bounds);
+        room(bounds).or_else(|RetainedFull| room(table.bounds_for(broker, message, bounds)))
     }
 
     /// Stores records and calls `post`. No page can be read between the two. Calls `durable` when the records, or later

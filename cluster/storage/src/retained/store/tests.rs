@@ -15,7 +15,7 @@ use rookery_base::limits;
 use rookery_base::rng::SystemRng;
 
 use super::*;
-use crate::retained::{Pages, Stamp, Time};
+use crate::retained::{Pages, Publisher, Stamp, Time};
 
 const B: BrokerId = BrokerId(7);
 const WALL: u64 = 1_700_000_000_000;
@@ -281,18 +281,18 @@ fn damage_is_passed_over_and_the_store_is_not_sound() {
 fn a_broker_has_its_own_bounds_but_no_more_than_any() {
     let store = open(&MemDisk::new(1));
     take(&store, write("a", 1, Some("one")));
-    assert_eq!(store.room(B, "b", 1), Ok(()));
+    assert_eq!(store.room(B, "b", &[0; 1]), Ok(()));
     store.bound(B, Bounds::of(1, 0));
-    assert_eq!(store.room(B, "b", 1), Err(RetainedFull));
-    assert_eq!(store.room(BrokerId(8), "b", 1), Ok(()), "another broker has its own limit");
-    assert_eq!(store.room(B, "a", 100), Ok(()), "it replaces the old message");
+    assert_eq!(store.room(B, "b", &[0; 1]), Err(RetainedFull));
+    assert_eq!(store.room(BrokerId(8), "b", &[0; 1]), Ok(()), "another broker has its own limit");
+    assert_eq!(store.room(B, "a", &[0; 100]), Ok(()), "it replaces the old message");
     store.bound(B, Bounds::of(0, 5));
-    assert_eq!(store.room(B, "b", 1), Err(RetainedFull));
+    assert_eq!(store.room(B, "b", &[0; 1]), Err(RetainedFull));
     for (messages, bytes) in [(0, 0), (u32::MAX, u64::MAX)] {
         assert_eq!(Bounds::of(messages, bytes), Bounds::default());
     }
     store.remove(B);
-    assert_eq!(store.room(B, "b", 100), Ok(()));
+    assert_eq!(store.room(B, "b", &[0; 100]), Ok(()));
 }
 
 #[test]
@@ -543,4 +543,36 @@ fn deleting_a_third_frees_space_only_on_a_disk_that_runs_low() {
     work(&store);
     assert!(free() > before + 19_000);
     assert_eq!(messages(&store).len(), 2);
+}
+
+#[test]
+fn an_identity_at_the_limit_leaves_half_as_much_to_the_others_also_after_a_restart() {
+    // Each message has its own client ID, and counts 200 bytes.
+    let fill = |store: &Store, owner: u64| {
+        let fits = |n: &u64| {
+            let mut write = write(&format!("{owner}/{n}"), 1, None);
+            let mut message = bytes::BytesMut::new();
+            Publisher::of(&write.topic).owned_by(owner.try_into().ok()).encode(&mut message);
+            message.resize(196, 0);
+            let fits = store.room(B, &write.topic, &message).is_ok();
+            if fits {
+                write.record.message = Some(message.freeze());
+                take(store, write);
+                work(store);
+            }
+            fits
+        };
+        (10..99).take_while(fits).count()
+    };
+    for bounds in [Bounds::of(20, 0), Bounds::of(0, 4000)] {
+        let disk = MemDisk::new(1);
+        let store = open(&disk);
+        store.bound(B, bounds);
+        assert_eq!(fill(&store, 2), 20);
+        store.close();
+        let store = open(&disk);
+        store.bound(B, bounds);
+        assert_eq!(fill(&store, 7), 10);
+        assert_eq!(fill(&store, 2), 20, "it can still replace its messages");
+    }
 }

@@ -7,8 +7,9 @@ use rookery_base::clock::Moment;
 use rookery_base::ids::BrokerId;
 use serde::{Deserialize, Serialize};
 
-use super::{Arrivals, Space, Table, Topics, Totals};
+use super::{Arrivals, Identities, Space, Table, Topics, Totals};
 use crate::retained::Time;
+use crate::retained::publisher::Identity;
 use crate::retained::tree::Tree;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -26,16 +27,25 @@ pub(in crate::retained) enum Piece {
         generation: u64,
         arrived: u64,
     },
+    /// Precedes [`Piece::Broker`], since version 2 of the index file.
+    Identities {
+        messages: Vec<(Identity, u64)>,
+        bytes: Vec<(Identity, u64)>,
+    },
 }
 
 impl Table {
     /// The index as it is now, whatever changes while the pieces are taken. The call costs one step for each broker.
     pub(in crate::retained) fn snapshot(&self) -> impl Iterator<Item = Piece> + Send + use<> {
         let pieces = |(broker, topics): (BrokerId, Arc<Topics>)| {
-            let Topics { tree, digests, totals } = Arc::unwrap_or_clone(topics);
+            let Topics { tree, digests, identities, totals } = Arc::unwrap_or_clone(topics);
             let totals = [totals.messages, totals.records, totals.bytes, totals.memory, totals.disk];
+            let held = Piece::Identities {
+                messages: identities.messages.amounts().collect(),
+                bytes: identities.bytes.amounts().collect(),
+            };
             let last = Piece::Broker { id: broker.0, digests: digests.to_vec(), totals };
-            tree.into_leaves().map(|leaf| Piece::Leaf(leaf.into())).chain([last])
+            tree.into_leaves().map(|leaf| Piece::Leaf(leaf.into())).chain([held, last])
         };
         let (latest, arrived) = (self.latest.0, self.arrivals.last);
         let end = Piece::End { latest, epoch: self.epoch, generation: self.generation, arrived };
@@ -45,13 +55,19 @@ impl Table {
     /// The table of a snapshot. `None` if pieces are missing.
     pub(in crate::retained) fn load(space: Space, now: Moment, pieces: impl Iterator<Item = Piece>) -> Option<Self> {
         let (mut table, mut leaves) = (Self::within(space), Vec::new());
+        let mut identities = Identities::default();
         for piece in pieces {
             match piece {
                 Piece::Leaf(leaf) => leaves.push(leaf.into()),
+                Piece::Identities { messages, bytes } => {
+                    identities =
+                        Identities { messages: messages.into_iter().collect(), bytes: bytes.into_iter().collect() };
+                }
                 Piece::Broker { id, digests, totals: [messages, records, bytes, memory, disk] } => {
                     let totals = Totals { messages, records, bytes, memory, disk };
                     let tree = Tree::from_leaves(std::mem::take(&mut leaves));
-                    let topics = Topics { tree, digests: digests.try_into().ok()?, totals };
+                    let identities = std::mem::take(&mut identities);
+                    let topics = Topics { tree, identities, digests: digests.try_into().ok()?, totals };
                     table.brokers.insert(BrokerId(id), Arc::new(topics));
                     table.resize(BrokerId(id), Totals::default(), totals);
                 }

@@ -24,8 +24,8 @@ impl Retaining for Keeper {
         Time(1)
     }
 
-    fn admit(&self, broker: BrokerId, topic: &str, bytes: Option<usize>) -> Result<(Time, UnixMillis), Unkept> {
-        bytes.map_or(Ok(()), |bytes| self.table.room(broker, topic, bytes, self.bounds))?;
+    fn admit(&self, broker: BrokerId, topic: &str, bytes: Option<&[u8]>) -> Result<(Time, UnixMillis), Unkept> {
+        bytes.map_or(Ok(()), |bytes| self.table.room(broker, topic, bytes.len(), self.bounds))?;
         Ok((Time(1), UnixMillis(1)))
     }
 

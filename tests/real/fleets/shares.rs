@@ -1,0 +1,63 @@
+//! One identity cannot use up its broker.
+
+use rookery_broker::mqtt::codec::ReasonCode;
+
+use super::*;
+use crate::harness::{next_message, refusal, three};
+
+#[tokio::test]
+#[ignore = "cluster: starts real nodes"]
+async fn anonymous_clients_leave_room_for_a_user() {
+    let cluster = three().await;
+    admin(&cluster, "user create ann --password pw").await;
+    broker(&cluster, "update", "--set sessions=8 --set retained_messages=8 --set queue_messages=2").await;
+    broker(&cluster, "access", "--forbidden drop").await;
+    broker(&cluster, "anonymous", "--subscribe news/# --publish guests/#").await;
+    let mut ann = log_in(&cluster, 1, "sender ann pw").await.expect("is a user");
+    forbidden_messages_take_no_room(&cluster, &mut ann).await;
+    retained_messages_are_shared(&cluster, &mut ann).await;
+    sessions_are_shared(&cluster).await;
+}
+
+async fn session(cluster: &Cluster, who: &str) -> Result<Client, ClientError> {
+    Client::connect(&keeping(options(cluster, 2, who))).await.map(|(client, _)| client)
+}
+
+async fn forbidden_messages_take_no_room(cluster: &Cluster, ann: &mut Client) {
+    let mut reader = session(cluster, "reader").await.expect("is anonymous");
+    assert!(may_subscribe(&mut reader, "#").await);
+    reader.disconnect().await.expect("leaves");
+    session(cluster, "reader").await.expect("resumes").disconnect().await.expect("leaves");
+    for topic in ["private"; 50].into_iter().chain(["news/1"]) {
+        ann.publish(topic, "x", QoS::AtLeastOnce, false).await.expect("is taken");
+    }
+    let mut reader = session(cluster, "reader").await.expect("resumes");
+    assert_eq!(next_message(&mut reader).await.0, "news/1");
+}
+
+async fn retained_messages_are_shared(cluster: &Cluster, ann: &mut Client) {
+    // Half of the limit is filled with wills. Each is published before its client's next connection is served.
+    for n in 0..5 {
+        let id = format!("guest-{n}");
+        let will = Will { retain: true, payload: "gone".into(), ..will(&format!("guests/{n}/state")) };
+        let _first =
+            Client::connect(&Options { will: Some(will), ..options(cluster, 1, &id) }).await.expect("connects");
+        let mut guest = log_in(cluster, 1, &id).await.expect("takes over");
+        assert_eq!(guest.publish(&format!("guests/{n}"), "x", QoS::AtLeastOnce, true).await.is_ok(), n < 4, "{n}");
+    }
+    for n in 0..5 {
+        assert_eq!(ann.publish(&format!("ann/{n}"), "x", QoS::AtLeastOnce, true).await.is_ok(), n < 4, "{n}");
+    }
+}
+
+async fn sessions_are_shared(cluster: &Cluster) {
+    for n in 0..1000 {
+        let visitor = session(cluster, &format!("visitor-{n}")).await;
+        if visitor.is_err() {
+            assert_eq!(refusal(visitor), ReasonCode::QUOTA_EXCEEDED);
+            session(cluster, &format!("visitor-{n} ann pw")).await.expect("has room in the same shard");
+            return;
+        }
+    }
+    panic!("anonymous clients have no limit");
+}
