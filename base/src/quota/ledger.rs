@@ -100,7 +100,7 @@ impl Holder {
         self
     }
 
-    fn keys(&self) -> impl DoubleEndedIterator<Item = (Tier, u128)> {
+    pub(super) fn keys(&self) -> impl DoubleEndedIterator<Item = (Tier, u128)> {
         TIERS.into_iter().zip(self.0).filter_map(|(tier, id)| Some((tier, u128::from_be_bytes(id?))))
     }
 }

@@ -1,6 +1,7 @@
 //! Shares a resource of a node, such as requests or bytes, between its tenants. [`Ledger`] is pure, and has the rule.
-//! [`Quota`] adds a lock, permits that give back what they hold, and waiting.
+//! [`Quota`] adds a lock, permits that give back what they hold, and waiting. [`FairQueue`] shares the time of threads.
 
+mod fair;
 mod holdings;
 mod ledger;
 
@@ -10,6 +11,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+pub use self::fair::FairQueue;
 pub use self::holdings::Holdings;
 pub use self::ledger::{Exceeded, Holder, Ledger, Limits, Tier};
 

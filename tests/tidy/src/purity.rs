@@ -12,6 +12,7 @@ const PURE: &[&str] = &[
     "base/src/level",
     "base/src/limits",
     "base/src/plain",
+    "base/src/quota/fair",
     "base/src/quota/holdings",
     "base/src/quota/ledger",
     "base/src/rate",

@@ -16,8 +16,9 @@ const CLAIM_GRACE: Duration = Duration::from_secs(2);
 /// After this wait for a claim, the worker watches whether the client is still there. Not earlier, because a device may
 /// send its packets and close without waiting for an answer.
 const LISTEN_AFTER: Duration = Duration::from_secs(10);
-/// The same while its credential is checked, so that no login server is asked about a client that has given up.
-const LISTEN_IN_CHECK_AFTER: Duration = Duration::from_secs(4);
+/// The same while its credential is checked, so that no hash is computed and no login server is asked for a client that
+/// has given up.
+const LISTEN_IN_CHECK_AFTER: Duration = Duration::from_millis(250);
 const _: () = assert!(LISTEN_AFTER.as_secs() < CLAIM_TIMEOUT.as_secs());
 /// How long a client without a keep-alive may be unreachable, if its tenant's settings do not limit the keep-alive.
 const UNREACHABLE: Duration = Duration::from_secs(3600 * 3 / 2);

@@ -26,6 +26,9 @@ fn a_check_that_takes_long_learns_that_its_client_has_hung_up() {
     let conn = w.core.open(w.now, ([127, 0, 0, 1], 9).into(), Some("name".into()), Transport::Tls);
     let effects = w.packet(conn, Version::V5, &Packet::Connect(Box::new(Connect::new(Version::V5, "c"))));
     let [Effect::Authenticate { request, .. }] = &effects[..] else { panic!("{effects:?}") };
+    w.now = w.now + Duration::from_millis(250);
+    w.step(Input::Tick);
+    assert!(w.core.wants_read(conn));
     w.now = w.now + CONNECT_DEADLINE * 2;
     w.view.serving_until = w.now + LEASE;
     w.step(Input::Tick);

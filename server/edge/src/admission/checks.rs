@@ -1,19 +1,19 @@
-//! Checks the tokens that this node has not seen before. The checks run in their order of arrival, on the threads for
-//! handshakes. Only a token that comes alone is checked by its worker.
+//! Checks the credentials that this node has not seen before, on the threads for handshakes. Tenants share these by the time
+//! that their checks take. Only a token that comes alone is checked by its worker.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rookery_base::clock::Moment;
+use rookery_base::ids::{AccountId, BrokerId};
+use rookery_base::quota::{FairQueue, Holder, Limits, Permit, Quota};
 use rookery_broker::core::{AuthRequest, ConnKey};
 use rookery_broker::{Mail, Mailbox};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::Admission;
-use crate::auth::Denied;
+use crate::auth::{Denied, Verifier};
 
 /// Tasks that check tokens at one time. A check costs about 30 microseconds of CPU time.
 const TASKS: usize = 2;
@@ -23,9 +23,11 @@ const BATCH: usize = 16;
 /// How long a task waits for more checks when the queue is empty. A check that finds no task running starts one at
 /// once.
 const WAIT_FOR_MORE: Duration = Duration::from_millis(1);
-/// Most KiB of checks in the queue. Further CONNECTs get 0x89. A usual check counts as one, so this is about two seconds'
-/// work. A check stays in the queue even if its client has gone.
-const QUEUE_KIB: usize = 65_536;
+/// Most KiB of checks in the queue. Further CONNECTs are refused as busy. A usual check counts as one, so a broker's share is
+/// about two seconds' work.
+const QUEUE_KIB: Limits = Limits { node: 131_072, broker: 65_536, ..Limits::NONE };
+/// Clients that name no broker count as one more tenant.
+const NO_BROKER: Holder = Holder::account(AccountId(0)).broker(BrokerId(0));
 /// A worker checks a token itself if this node has seen no new one for this long. Waking two threads would cost more than
 /// the check. So checks take at most about a tenth of one worker's time.
 const QUIET: Duration = Duration::from_micros(500);
@@ -33,12 +35,12 @@ const QUIET: Duration = Duration::from_micros(500);
 /// The queue of token checks.
 pub(super) struct Checks {
     queue: Mutex<Queue>,
-    permits: Arc<Semaphore>,
+    permits: Quota,
 }
 
 #[derive(Default)]
 struct Queue {
-    waiting: VecDeque<Check>,
+    waiting: FairQueue<Check>,
     tasks: usize,
     /// [`QUIET`] after the last token that this node had not seen before.
     busy_until: Moment,
@@ -52,7 +54,8 @@ pub(super) struct Check {
     pub(super) caught_up: bool,
     /// A server outside the cluster was asked for this check.
     pub(super) asked: bool,
-    _permit: OwnedSemaphorePermit,
+    holder: Holder,
+    _permit: Permit,
 }
 
 /// The memory of a request that waits, KiB.
@@ -66,7 +69,7 @@ pub(super) fn kib_of(request: &AuthRequest) -> u64 {
 
 impl Default for Checks {
     fn default() -> Self {
-        Self { queue: Mutex::default(), permits: Arc::new(Semaphore::new(QUEUE_KIB)) }
+        Self { queue: Mutex::default(), permits: Quota::new(QUEUE_KIB) }
     }
 }
 
@@ -78,15 +81,15 @@ impl Checks {
     }
 
     /// Takes room in the queue for `request`, if there is enough.
-    fn room(&self, request: &AuthRequest) -> Option<OwnedSemaphorePermit> {
-        self.permits.clone().try_acquire_many_owned(u32::try_from(kib_of(request)).ok()?).ok()
+    fn room(&self, holder: Holder, request: &AuthRequest) -> Option<Permit> {
+        self.permits.try_take(holder, kib_of(request)).ok()
     }
 
-    /// Adds `check` to the queue. Returns whether the caller must start a task; it ends when [`Checks::next`] returns
-    /// nothing.
+    /// Adds `check` to the queue. Returns whether the caller must start a task, which runs until [`Checks::ends_task`].
     fn push(&self, check: Check) -> bool {
         let mut queue = self.queue.lock();
-        queue.waiting.push_back(check);
+        let holder = check.holder;
+        queue.waiting.push(&holder, check);
         // Starts a second task only if there is enough work for it.
         let more = queue.tasks < TASKS && queue.waiting.len() > queue.tasks * BATCH;
         queue.tasks += usize::from(more);
@@ -97,14 +100,20 @@ impl Checks {
         self.queue.lock().waiting.is_empty()
     }
 
-    /// The next checks for a task. If there are none, the task counts as ended.
-    fn next(&self) -> Vec<Check> {
+    fn next(&self) -> Option<Check> {
+        self.queue.lock().waiting.pop(|check| check.request.is_abandoned())
+    }
+
+    fn charge(&self, holder: &Holder, time: Duration) {
+        self.queue.lock().waiting.charge(holder, time);
+    }
+
+    /// Whether no check waits. Then the calling task counts as ended.
+    fn ends_task(&self) -> bool {
         let mut queue = self.queue.lock();
-        let count = queue.waiting.len().min(BATCH);
-        if count == 0 {
-            queue.tasks -= 1;
-        }
-        queue.waiting.drain(..count).collect()
+        let ends = queue.waiting.is_empty();
+        queue.tasks -= usize::from(ends);
+        ends
     }
 }
 
@@ -112,10 +121,20 @@ impl Admission {
     /// Checks a token in the background and posts the result to the worker. `asked`: a server outside the cluster was
     /// asked, and its answer is known now.
     pub fn check_later(self: Arc<Self>, answer: Arc<Mailbox>, conn: ConnKey, request: AuthRequest, asked: bool) {
-        match self.checks.room(&request) {
-            Some(_permit) => self.enqueue(Check { answer, conn, request, caught_up: false, asked, _permit }),
+        let holder = self.holder_of(&request);
+        match self.checks.room(holder, &request) {
+            Some(_permit) => self.enqueue(Check { answer, conn, request, caught_up: false, asked, holder, _permit }),
             None => answer.post(Mail::Authenticated { conn, result: Err(self.refuse(&request, &Denied::Busy)) }),
         }
+    }
+
+    /// The tenant that pays for a check: the broker of the host name, of the token, or the listener's default.
+    fn holder_of(&self, request: &AuthRequest) -> Holder {
+        let state = self.metadata.view();
+        let named = || self.broker_named(request.server_name.as_deref());
+        let claimed = || Verifier::claimed_broker(&state, request.password.as_deref()?);
+        let broker = if request.is_default { claimed().or_else(named) } else { named().or_else(claimed) };
+        broker.map_or(NO_BROKER, |broker| state.holder(broker))
     }
 
     fn enqueue(self: Arc<Self>, check: Check) {
@@ -126,14 +145,14 @@ impl Admission {
     }
 
     async fn run_checks(self: Arc<Self>) {
-        loop {
-            let checks = self.checks.next();
-            if checks.is_empty() {
-                return;
-            }
+        while !self.checks.ends_task() {
             let mut answers: Vec<(Arc<Mailbox>, Vec<Mail>)> = Vec::new();
-            for check in checks {
-                let Some((mailbox, mail)) = self.clone().conclude(check) else { continue };
+            for check in std::iter::from_fn(|| self.checks.next()).take(BATCH) {
+                let holder = check.holder;
+                let began = self.clock.now();
+                let concluded = self.clone().conclude(check);
+                self.checks.charge(&holder, self.clock.now().since(began));
+                let Some((mailbox, mail)) = concluded else { continue };
                 match answers.iter_mut().find(|(known, _)| Arc::ptr_eq(known, &mailbox)) {
                     Some((_, all)) => all.push(mail),
                     None => answers.push((mailbox, vec![mail])),
@@ -177,10 +196,10 @@ impl Admission {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
 
-    fn request(password_bytes: usize) -> AuthRequest {
+    pub(in crate::admission) fn request(password_bytes: usize) -> AuthRequest {
         AuthRequest {
             server_name: None,
             is_default: false,
@@ -206,31 +225,43 @@ mod tests {
     #[test]
     fn the_queue_has_room_for_a_storm_but_not_for_many_large_requests() {
         let checks = Checks::default();
-        let fit = |request: AuthRequest| std::iter::from_fn(|| checks.room(&request)).collect::<Vec<_>>().len();
+        let fit =
+            |request: AuthRequest| std::iter::from_fn(|| checks.room(NO_BROKER, &request)).collect::<Vec<_>>().len();
         assert_eq!((fit(request(400)), fit(request(65_535))), (65_536, 1024));
     }
 
+    fn push(checks: &Checks, holder: Holder, index: u32) -> bool {
+        let request = request(0);
+        let _permit = checks.room(holder, &request).unwrap();
+        let conn = ConnKey { index, generation: 0 };
+        checks.push(Check { answer: Arc::default(), conn, request, caught_up: false, asked: false, holder, _permit })
+    }
+
+    fn taken(checks: &Checks) -> impl Iterator<Item = u32> {
+        std::iter::from_fn(|| checks.next()).map(|check| check.conn.index)
+    }
+
     #[test]
-    fn checks_come_in_turn_and_a_few_at_a_time() {
+    fn checks_come_in_turn_and_start_tasks_as_needed() {
         let checks = Checks::default();
-        let answer = Arc::new(Mailbox::default());
-        let push = |n| {
-            let request = request(0);
-            let _permit = checks.room(&request).unwrap();
-            let conn = ConnKey { index: n, generation: 0 };
-            checks.push(Check { answer: answer.clone(), conn, request, caught_up: false, asked: false, _permit })
-        };
-        let tasks: Vec<u32> = (0..80).filter(|n| push(*n)).collect();
+        let tasks: Vec<u32> = (0..80).filter(|n| push(&checks, NO_BROKER, *n)).collect();
         assert_eq!(tasks, [0, 16], "a second task starts when more checks wait than the first takes at a time");
-        let taken: Vec<Vec<u32>> = std::iter::repeat_with(|| checks.next())
-            .map(|taken| taken.iter().map(|check| check.conn.index).collect::<Vec<_>>())
-            .take_while(|taken| !taken.is_empty())
-            .collect();
-        assert_eq!(taken.iter().map(Vec::len).collect::<Vec<_>>(), [BATCH; 5]);
-        assert!(taken.concat().into_iter().eq(0..80));
-        assert_eq!(checks.permits.available_permits(), QUEUE_KIB);
-        assert!(!push(0), "one of the two tasks still runs and finds it");
-        assert_eq!((checks.next().len(), checks.next().len()), (1, 0));
-        assert!(push(0));
+        assert!(taken(&checks).eq(0..80) && checks.ends_task());
+        assert_eq!(checks.permits.held(&Holder::NODE), 0);
+        assert!(!push(&checks, NO_BROKER, 0), "one of the two tasks still runs and finds it");
+        assert!(!checks.ends_task());
+        assert!(taken(&checks).eq([0]) && checks.ends_task());
+        assert!(push(&checks, NO_BROKER, 0));
+    }
+
+    #[test]
+    fn r19_a_tenant_with_a_full_queue_leaves_room_and_time_for_others() {
+        let checks = Checks::default();
+        (0..100).for_each(|n| _ = push(&checks, NO_BROKER, n));
+        let _rest = checks.permits.try_take(NO_BROKER, QUEUE_KIB.broker - 100).unwrap();
+        assert!(checks.room(NO_BROKER, &request(0)).is_none());
+        checks.charge(&NO_BROKER, Duration::from_millis(1));
+        (100..103).for_each(|n| _ = push(&checks, Holder::account(AccountId(1)).broker(BrokerId(1)), n));
+        assert!(taken(&checks).take(4).eq([100, 101, 102, 0]));
     }
 }

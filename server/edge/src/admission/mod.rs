@@ -3,6 +3,7 @@
 
 mod catch_up;
 mod checks;
+mod hashing;
 mod host_name;
 mod logins;
 mod refusing;
@@ -64,7 +65,7 @@ impl Admission {
         Self {
             verifier: Verifier::new(),
             logins: Logins::new(outbound.clone(), metadata.clone(), clock.clone()),
-            passwords: Passwords::default(),
+            passwords: Passwords::new(clock.clone()),
             checks: Checks::default(),
             catch_up: CatchUp::new(metadata.clone(), clock.clone()),
             refusals: Refusals::default(),

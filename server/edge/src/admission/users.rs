@@ -3,11 +3,10 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use rookery_base::clock::UnixMillis;
+use rookery_base::clock::{SharedClock, UnixMillis};
 use rookery_base::ids::BrokerId;
-use rookery_base::quota::{Limits, Quota};
+use rookery_base::quota::{Limits, Permit, Quota};
 use rookery_base::rng::SystemRng;
-use rookery_base::threads::Threads;
 use rookery_base::topics::mix;
 use rookery_broker::Mail;
 use rookery_broker::core::AuthRequest;
@@ -15,9 +14,10 @@ use rookery_metadata::{AuthType, State};
 
 use super::Admission;
 use super::checks::{Check, kib_of};
+use super::hashing::Hashing;
 use super::rules::shown;
 use crate::auth::{Denied, GoodPasswords, PasswordHash, Verified, anonymous, chosen_client_id, user};
-use crate::logins::{LoginQuotas, TURN, Waiting};
+use crate::logins::TURN;
 
 /// KiB of the CONNECTs that wait for a slow hash. A usual one counts as one.
 const WAITING: Limits = Limits { node: 131_072, broker: 65_536, ..Limits::NONE };
@@ -27,23 +27,21 @@ const WRONG_PASSWORD: Denied = Denied::User("wrong password for this user");
 
 /// What the node needs to check the passwords of users.
 pub(super) struct Passwords {
-    good: GoodPasswords,
-    quotas: LoginQuotas,
+    good: Arc<GoodPasswords>,
+    waiting: Quota,
     /// One check at a time for each user name in an address group. So guesses for one name do not fill the line of that group.
     names: Quota,
-    threads: Threads,
+    hashing: Hashing,
 }
 
-impl Default for Passwords {
-    fn default() -> Self {
+impl Passwords {
+    pub(super) fn new(clock: SharedClock) -> Self {
         let count = std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2));
-        // One broker gets half of a quota, and that is to keep all threads busy.
-        let quotas = LoginQuotas::new(WAITING, Limits { node: 4 * count as u64, ..Limits::NONE });
         Self {
-            good: GoodPasswords::default(),
-            quotas,
+            good: Arc::default(),
+            waiting: Quota::new(WAITING),
             names: Quota::new(Limits { client: 1, ..Limits::NONE }),
-            threads: Threads::on_demand("passwords", count),
+            hashing: Hashing::new(count, clock),
         }
     }
 }
@@ -101,31 +99,36 @@ impl Admission {
         // Without the permit of `check`: clients of other brokers may need that.
         let Check { answer, conn, request, .. } = check;
         let holder = self.metadata.view().holder(broker).client(&address_group(request.from.ip()));
-        let waiting = self.passwords.quotas.enter(holder, kib_of(&request));
+        let Ok(waiting) = self.passwords.waiting.try_take(holder, kib_of(&request)) else {
+            answer.post(Mail::Authenticated { conn, result: Err(self.refuse(&request, &Denied::Busy)) });
+            return;
+        };
         // One task for each waiting client; `waiting` bounds them, and each has a time limit.
         self.handshakes.clone().spawn(async move {
-            match self.clone().hash(broker, waiting, &request).await {
-                Ok(()) => self.check_later(answer, conn, request, true),
+            let request = Arc::new(request);
+            match tokio::time::timeout(TURN, self.hash(broker, &request, waiting)).await.unwrap_or(Err(Denied::Busy)) {
+                Ok(()) => self.check_later(answer, conn, Arc::unwrap_or_clone(request), true),
                 Err(denied) => answer.post(Mail::Authenticated { conn, result: Err(self.refuse(&request, &denied)) }),
             }
         });
     }
 
-    async fn hash(
-        self: Arc<Self>,
-        broker: BrokerId,
-        waiting: Option<Waiting>,
-        request: &AuthRequest,
-    ) -> Result<(), Denied> {
-        let (name, password) =
-            (request.user_name.as_deref().unwrap_or_default(), request.password.clone().unwrap_or_default());
-        let (waiting, group) = (waiting.ok_or(Denied::Busy)?, address_group(request.from.ip()));
-        let holder = self.metadata.view().holder(broker).client(&(group, name));
-        let turns = async { Some((self.passwords.names.take(holder, 1).await, waiting.turn().await?)) };
-        let turns = tokio::time::timeout(TURN, turns).await.ok().flatten();
-        let _turns = turns.filter(|_| !request.is_abandoned()).ok_or(Denied::Busy)?;
+    async fn hash(&self, broker: BrokerId, request: &Arc<AuthRequest>, waiting: Permit) -> Result<(), Denied> {
+        let name = request.user_name.as_deref().unwrap_or_default();
+        let group = address_group(request.from.ip());
+        let holder = self.metadata.view().holder(broker);
+        let _turn = self.passwords.names.take(holder.client(&(group, name)), 1).await;
         let hash = self.metadata.view().user(broker, name).and_then(|user| user.hash.clone()).ok_or(WRONG_PASSWORD)?;
-        let fits = self.passwords.threads.handle().spawn(async move { self.passwords.good.check(&hash, &password) });
+        let good = self.passwords.good.clone();
+        // A fleet may share one user, whose password the previous client has just proved.
+        if good.has(&hash, request.password.as_deref().unwrap_or_default()) {
+            return Ok(());
+        }
+        let fits = self.passwords.hashing.submit(holder, group, request.clone(), move |password| {
+            // The queue owns the permit, because it may hold the request beyond the time limit.
+            drop(waiting);
+            good.check(&hash, password)
+        });
         fits.await.map_err(|_| Denied::Busy)?.then_some(()).ok_or(WRONG_PASSWORD)
     }
 }

@@ -202,6 +202,12 @@ impl Verifier {
             .map(|signed| (signed.verified.broker, signed.verified.client_id.clone()))
     }
 
+    /// The broker whose key a token names. Nothing is verified.
+    pub fn claimed_broker(state: &State, token: &[u8]) -> Option<BrokerId> {
+        let token = std::str::from_utf8(token).ok().filter(|token| token.len() <= MAX_TOKEN_BYTES)?;
+        Some(state.broker_of_key(&jsonwebtoken::decode_header(token).ok()?.kid?)?.id)
+    }
+
     /// How many tokens [`Verifier::recognise`] admitted, and how many signatures were checked.
     pub fn counts(&self) -> (u64, u64) {
         (self.0.hits.load(Ordering::Relaxed), self.0.misses.load(Ordering::Relaxed))

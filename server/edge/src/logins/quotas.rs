@@ -29,16 +29,11 @@ pub struct Waiting {
 
 impl Default for LoginQuotas {
     fn default() -> Self {
-        Self::new(WAITING, REQUESTS)
+        Self { waiting: Quota::new(WAITING), requests: Quota::new(REQUESTS) }
     }
 }
 
 impl LoginQuotas {
-    /// The same for another kind of slow check: KiB that may wait, and checks at one time.
-    pub fn new(waiting: Limits, requests: Limits) -> Self {
-        Self { waiting: Quota::new(waiting), requests: Quota::new(requests) }
-    }
-
     /// Lets a client of `broker` wait; `None` if too many do.
     pub fn enter(&self, broker: Holder, kib: u64) -> Option<Waiting> {
         Some(Waiting { broker, requests: self.requests.clone(), _permit: self.waiting.try_take(broker, kib).ok()? })
