@@ -69,6 +69,8 @@ impl Level {
     pub const REVISIONS: Level = Level(13);
     /// One identity cannot use up the sessions of its broker, and shards queue only what a session may read.
     pub const IDENTITY_SHARES: Level = Level(14);
+    /// Brokers have the limit `strict_receive_maximum`.
+    pub const STRICT_RECEIVE_MAXIMUM: Level = Level(14);
     /// The highest level that this binary supports.
     pub const LATEST: Level = Level(14);
 }

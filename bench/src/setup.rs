@@ -8,6 +8,7 @@ use rookery_broker::mqtt::codec::{
     Connack, Connect, Disconnect, MAX_PACKET, Packet, PacketId, QoS, ReasonCode, Sender, Subscribe, SubscribeFilter,
     Version, decode, encode, split,
 };
+use rookery_broker::mqtt::session::ask_for_reason_codes;
 
 use super::stream::{Server, Stream};
 use super::{BenchError, Credential};
@@ -47,6 +48,7 @@ impl Link {
 
     fn greet(stream: Stream, server: &Server, who: &Credential, mut connect: Connect) -> std::io::Result<Self> {
         connect.keep_alive = KEEP_ALIVE_SECONDS;
+        ask_for_reason_codes(&mut connect);
         if let Some(token) = &who.token {
             connect.user_name = Some(who.client_id.clone());
             connect.password = Some(Bytes::from(token.clone()));

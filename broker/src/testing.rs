@@ -54,6 +54,8 @@ pub struct TestView {
     pub wall: UnixMillis,
     /// Whether there are other nodes to which clients can be sent.
     pub has_other_nodes: bool,
+    /// See [`View::closes_on_transient`].
+    pub closes_on_transient: bool,
     /// The IDs of revoked credentials.
     pub revoked: BTreeSet<String>,
     /// The settings of [`BROKER`], for messages without a connection.
@@ -71,6 +73,10 @@ impl View for TestView {
 
     fn elsewhere(&self, transport: Transport) -> Option<String> {
         self.has_other_nodes.then(|| format!("two:{transport:?} three:{transport:?}"))
+    }
+
+    fn closes_on_transient(&self) -> bool {
+        self.closes_on_transient
     }
 
     fn admits(&self, admitted: &Admitted) -> Result<(), ReasonCode> {
@@ -131,6 +137,7 @@ impl Rig {
                 serving_until: Moment(Duration::from_secs(1 << 30)),
                 wall: UnixMillis(1_000_000),
                 has_other_nodes: false,
+                closes_on_transient: false,
                 revoked: BTreeSet::new(),
                 settings: Arc::default(),
             },

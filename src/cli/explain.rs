@@ -4,7 +4,7 @@ use std::io;
 
 use rookery_admin::api::rfc3339;
 use rookery_base::clock::{Clock as _, SystemClock, UnixMillis};
-use rookery_broker::mqtt::codec::ReasonCode;
+use rookery_broker::mqtt::codec::{ReasonCode, Version};
 use rookery_edge::auth::{TopicAcl, looks_like_api_token};
 use rookery_edge::client::{ClientError, Options, Trust};
 use rookery_jwt::Token;
@@ -58,8 +58,11 @@ pub(crate) fn explain(error: ClientError, options: &Options) -> Failure {
         ClientError::Tls { .. } if options.trust == Trust::System => {
             Failure::refused(error).hint("if the cluster signs its own certificates, set --ca to its CA (pki/ca.crt in the data directory of a node)")
         }
+        ClientError::Closed if options.version == Version::V311 => {
+            Failure::refused(error).hint(format!("the node may be drained, busy or unavailable; {LOOK_UP}"))
+        }
         ClientError::Refused { reason, .. } if PASSING.contains(reason) => Failure::refused(error).hint(LOOK_UP),
-ClientError::Refused { .. } if options.password.is_none() && options.identity.is_none() => {
+        ClientError::Refused { .. } if options.password.is_none() && options.identity.is_none() => {
             Failure::refused(error).hint("give a credential: --token-file, --user with --password-file, or --cert")
         }
         ClientError::Refused { reason, .. } => match wrong_token(*reason, options, SystemClock.wall()) {

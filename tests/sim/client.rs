@@ -20,6 +20,7 @@ use rookery_broker::mqtt::codec::{
     Connect, Disconnect, MessageProperties, Packet, PacketId, Publish, QoS, ReasonCode, Subscribe, SubscribeFilter,
     Version, Will, encode,
 };
+use rookery_broker::mqtt::session::ask_for_reason_codes;
 use rookery_broker::transport::Incoming;
 use rookery_broker::{Mail, Services};
 use rookery_check::history::{Conn, End, Event, Message, Node};
@@ -160,6 +161,7 @@ impl World {
         let session = if persistent { self.resume(client) } else { Rc::default() };
         self.record(Event::Connect { conn, client: client.to_owned(), node, clean, persistent, keep_alive });
         let mut connect = Connect { clean_start: clean, keep_alive, ..Connect::new(version, client) };
+        ask_for_reason_codes(&mut connect);
         connect.user_name = Some(client.to_owned());
         connect.password = Some(self.secrets.borrow().credentials[client].token.clone().into());
         if version == Version::V5 {

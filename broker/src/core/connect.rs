@@ -14,7 +14,7 @@ use super::view::Principal;
 use super::will::owner;
 use super::{Admitted, ConnKey, Core, Effect, View};
 use crate::mqtt::codec::{Packet, PacketType, ReasonCode, Sender, decode};
-use crate::mqtt::session::{Ending, Session, allow, connect};
+use crate::mqtt::session::{Ending, Session, Tolerance, allow, connect};
 
 const NOT_SERVING: Ending =
     Ending::with(ReasonCode::SERVER_UNAVAILABLE, "this node is not serving clients at the moment");
@@ -53,6 +53,7 @@ impl Core {
         let Packet::Connect(connect) = decode(None, Sender::Client, first, body)? else {
             return Err(Fault::Silent("the first packet is not a CONNECT"));
         };
+        self.clients.set_tolerance(key, Tolerance::of(&connect));
         if connect::takes_nothing(&connect) {
             return Err(Fault::Silent("the client's Maximum Packet Size is too small for any CONNACK"));
         }

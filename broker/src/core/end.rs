@@ -109,11 +109,18 @@ impl Core {
             Some(Progress::Connecting(version)) => return self.refuse(key, for_connack(ending), version, out),
             Some(Progress::Greeting) => {}
             Some(Progress::Active) => {
-                self.clients.send_disconnect(key, ending, &self.elsewhere);
+                if self.tells(key, ending) {
+                    self.clients.send_disconnect(key, ending, &self.elsewhere);
+                }
                 *self.stats.disconnects_sent.entry(ending.reason.value()).or_default() += 1;
             }
         }
         self.close(key, farewell, out);
+    }
+
+    /// Whether the client gets a packet with the reason before its socket is closed.
+    fn tells(&self, key: ConnKey, ending: Ending) -> bool {
+        !(self.closes_on_transient && self.clients.withholds(key, ending.reason))
     }
 
     fn close(&mut self, key: ConnKey, farewell: Farewell, out: &mut Vec<Effect>) {
@@ -138,7 +145,9 @@ impl Core {
         if !self.clients.is_open(key) {
             return;
         }
-        self.clients.send_refusal(key, ending, version, &self.elsewhere);
+        if self.tells(key, ending) {
+            self.clients.send_refusal(key, ending, version, &self.elsewhere);
+        }
         *self.stats.clients_refused.entry(ending.reason.value()).or_default() += 1;
         self.close(key, Farewell::lost(Cause::Server(ending)), out);
     }

@@ -139,6 +139,8 @@ pub struct Core {
     lapsed: bool,
     /// See [`View::is_cut_off`].
     is_cut_off: bool,
+    /// [`View::closes_on_transient`], as of the last tick.
+    closes_on_transient: bool,
     /// The time of this step.
     clock: Moment,
     calendar: Calendar,
@@ -184,6 +186,7 @@ impl Core {
             interest_complete: false,
             lapsed: false,
             is_cut_off: false,
+            closes_on_transient: false,
             passed: BTreeMap::new(),
             clock: Moment::default(),
             calendar: Calendar::default(),

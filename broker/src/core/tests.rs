@@ -19,6 +19,7 @@ use crate::mqtt::codec::{
 use crate::testing::{BROKER as B, Rig as World};
 
 mod again;
+mod bursts;
 mod confirm;
 mod costs;
 mod dialects;
@@ -42,6 +43,7 @@ mod sessions;
 mod share;
 mod system;
 mod trace;
+mod transient;
 mod wills;
 
 const PEER: Holder = Holder::Peer(NodeId(2));
@@ -121,6 +123,14 @@ impl World {
 
     fn connect(&mut self, version: Version, client: &str) -> (ConnKey, Nonce) {
         self.connect_to(B, version, client)
+    }
+
+    /// Connects a client of MQTT 5 whose broker has these settings.
+    fn connect_limited(&mut self, settings: Settings) -> ConnKey {
+        let admitted = Admitted { settings: Arc::new(settings), ..Self::admitted("p") };
+        let (conn, _) = self.connecting_as(admitted, Connect::new(Version::V5, "p"));
+        self.sent(conn, Version::V5);
+        conn
     }
 
     fn connect_to(&mut self, broker: BrokerId, version: Version, client: &str) -> (ConnKey, Nonce) {

@@ -20,6 +20,7 @@ const IDLE_TICK: Duration = Duration::from_millis(500);
 impl Core {
     pub(super) fn on_tick(&mut self, now: Moment, view: &dyn View, out: &mut Vec<Effect>) {
         self.next_tick = now + if self.clients.len() == 0 { IDLE_TICK } else { TICK };
+        self.closes_on_transient = view.closes_on_transient();
         self.calendar.set(now, view.wall());
         let overdue = self.clients.overdue(now, view.wall(), self.interest_complete);
         for (key, why) in overdue.iter().filter(|(_, why)| why.reason != ReasonCode::KEEP_ALIVE_TIMEOUT) {

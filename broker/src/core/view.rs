@@ -57,6 +57,11 @@ pub trait View {
     fn admits(&self, admitted: &Admitted) -> Result<(), ReasonCode>;
     /// The settings of a broker; `None` if it does not exist.
     fn settings(&self, broker: BrokerId) -> Option<Arc<Settings>>;
+    /// Whether the cluster withholds the reason codes of transient conditions from clients that may give up after them.
+    fn closes_on_transient(&self) -> bool {
+        false
+    }
+
     /// Whether the cell of this worker serves the broker.
     fn is_in_cell(&self, _broker: BrokerId) -> bool {
         true
@@ -96,7 +101,7 @@ pub struct AuthRequest {
     pub certificates: Option<Arc<[Bytes]>>,
     /// The client's address, for the log.
     pub from: SocketAddr,
-    /// Shared with the connection, if the check may have to wait for a login server.
+    /// Shared with the connection, if the check may have to wait for a login server or a slow hash.
     pub presence: Option<Arc<()>>,
     /// The name in a certificate that a proxy has verified.
     pub proxy_certified: Option<Arc<str>>,

@@ -89,7 +89,7 @@ pub use leaving::Undelivered;
 pub use limits::{BrokerLimits, LimitEntry, MAX_CLIENT_ID_BYTES, MIN_PACKET_BYTES, Preset};
 pub use links::{Direction, Link, LinkChange, LinkTraffic, Remote, RemoteServer};
 pub use lists::{List, Position, Within};
-pub use maintenance::{DRAIN_RATES, Drain, Grace, MIN_GRACE_S, Maintenance, Replication};
+pub use maintenance::{ClusterSettings, DRAIN_RATES, Drain, Grace, MIN_GRACE_S, Maintenance};
 pub use names::{BadName, Name};
 pub use namespaces::{DEFAULT_MAX_BROKERS, DEFAULT_MAX_NAMESPACES, Namespace};
 pub use nodes::{Addresses, Lease, MAX_NODES, NodeCard, NodeRecord};

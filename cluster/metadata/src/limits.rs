@@ -139,6 +139,8 @@ by_name::limits! {
         pub queued_messages: u64,
         /// Bytes in all queues of the broker. 0: 16 GiB.
         pub queued_bytes: u64,
+        /// Whether an MQTT 5 client that exceeds `receive_maximum` is disconnected. If not, it is slowed down.
+        pub strict_receive_maximum: bool,
     }
 }
 
@@ -185,6 +187,7 @@ impl BrokerLimits {
         match key {
             "client_events" => Level::CLIENT_EVENTS,
             "queue_full" | "queue_age_s" | "queued_messages" | "queued_bytes" => Level::REPLICATED_QUEUES,
+            "strict_receive_maximum" => Level::STRICT_RECEIVE_MAXIMUM,
             _ => Level::FIRST,
         }
     }
@@ -228,6 +231,7 @@ impl BrokerLimits {
             queue_age_s: 0,
             queued_messages: 0,
             queued_bytes: 0,
+            strict_receive_maximum: false,
         }
     }
 

@@ -1,4 +1,4 @@
-//! Drained nodes, dead nodes whose replicas move to others, and the cluster's settings for replicas.
+//! Drained nodes, dead nodes whose replicas move to others, and the cluster's settings.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -39,18 +39,27 @@ pub enum Grace {
     Seconds(u64),
 }
 
-/// The cluster's settings for replicas. `None`: not chosen, or in a command: unchanged.
+/// The cluster's settings. `None`: not chosen, or in a command: unchanged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Replication {
+pub struct ClusterSettings {
     /// Replicas of each shard, if there are enough nodes: 3 or 5.
     pub replicas: Option<u32>,
     /// See [`Grace`].
     pub grace: Option<Grace>,
+    /// See [`ClusterSettings::closes_on_transient()`].
+    pub closes_on_transient: Option<bool>,
 }
 
-impl Replication {
+impl ClusterSettings {
     /// What a new cluster begins with. One of an earlier release keeps three replicas: its disks were sized for that.
-    pub const OF_NEW_CLUSTER: Self = Self { replicas: Some(MOST_SHARD_REPLICAS as u32), grace: None };
+    pub const OF_NEW_CLUSTER: Self =
+        Self { replicas: Some(MOST_SHARD_REPLICAS as u32), grace: None, closes_on_transient: Some(true) };
+
+    /// Whether a client that is refused for a transient reason gets a closed socket instead of a reason code. A cluster
+    /// of an earlier release keeps the codes: its programs may rely on them.
+    pub fn closes_on_transient(self) -> bool {
+        self.closes_on_transient.unwrap_or(false)
+    }
 
     /// Replicas of each shard, if there are enough nodes.
     pub fn shard_replicas(self) -> usize {
@@ -77,7 +86,7 @@ pub enum Maintenance {
     /// The grace time since the end of this incarnation is over. Refused if the node has started again.
     DeclareDead(Incarnation),
     /// Changes the settings that it names.
-    Replication(Replication),
+    Settings(ClusterSettings),
     /// A step in the recovery of groups.
     Recovery(RecoveryStep),
     /// As `LeaveNode`, but the removal also waits for the backlog of the node's ingests.
@@ -85,9 +94,9 @@ pub enum Maintenance {
 }
 
 impl State {
-    /// The cluster's settings for replicas.
-    pub fn replication(&self) -> Replication {
-        self.replication
+    /// The cluster's settings.
+    pub fn cluster_settings(&self) -> ClusterSettings {
+        self.cluster_settings
     }
 
     /// The mark of this node, if it is drained: by its operator, or as the last step of its removal.
@@ -120,7 +129,7 @@ pub(super) fn run(state: &mut State, cx: Cx, command: &Maintenance) -> Answer {
         Maintenance::DeclareDead(incarnation) => declare_dead(state, cx, incarnation),
         Maintenance::Recovery(ref step) => recovery::run(state, cx, step),
         Maintenance::LeaveAfterDelivery(node) => super::leaving::leave(state, cx, node, true),
-        Maintenance::Replication(change) => set_replication(state, cx, change),
+        Maintenance::Settings(change) => set_settings(state, cx, change),
     }
 }
 
@@ -155,15 +164,19 @@ fn declare_dead(state: &mut State, cx: Cx, incarnation: Incarnation) -> Answer {
     Ok(Outcome::Done)
 }
 
-fn set_replication(state: &mut State, cx: Cx, change: Replication) -> Answer {
+fn set_settings(state: &mut State, cx: Cx, change: ClusterSettings) -> Answer {
     if ![SHARD_REPLICAS, MOST_SHARD_REPLICAS].contains(&change.shard_replicas()) {
         return Err(Refused::invalid(format!("a shard has {SHARD_REPLICAS} or {MOST_SHARD_REPLICAS} replicas")));
     }
     if matches!(change.grace, Some(Grace::Seconds(..MIN_GRACE_S))) {
         return Err(Refused::invalid(format!("a node can be replaced after {MIN_GRACE_S} seconds at the earliest")));
     }
-    let Replication { replicas, grace } = state.replication;
-    state.replication = Replication { replicas: change.replicas.or(replicas), grace: change.grace.or(grace) };
+    let ClusterSettings { replicas, grace, closes_on_transient } = state.cluster_settings;
+    state.cluster_settings = ClusterSettings {
+        replicas: change.replicas.or(replicas),
+        grace: change.grace.or(grace),
+        closes_on_transient: change.closes_on_transient.or(closes_on_transient),
+    };
     state.note(cx.index, Change::Placement);
     Ok(Outcome::Done)
 }

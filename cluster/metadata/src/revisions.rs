@@ -120,7 +120,7 @@ impl Comparison<'_> {
 
     fn cluster(&mut self) {
         let Self { before, now, .. } = *self;
-        if (before.level, before.replication, &before.cluster) != (now.level, now.replication, &now.cluster) {
+        if (before.level, before.cluster_settings, &before.cluster) != (now.level, now.cluster_settings, &now.cluster) {
             let id = now.cluster().map(|it| it.id.to_string()).unwrap_or_default();
             self.found.push(Revision { id, ..Revision::default() });
         }

@@ -27,7 +27,7 @@ use super::journal::{Change, Journal};
 use super::keys::Kid;
 use super::links::Link;
 use super::lists::{self, Lists};
-use super::maintenance::Replication;
+use super::maintenance::ClusterSettings;
 use super::names::Name;
 use super::namespaces::Namespace;
 use super::nodes::{NodeRecord, Nodes};
@@ -72,7 +72,7 @@ pub struct State {
     pub(super) hubs: Hubs,
     /// Only brokers that have named queues.
     pub(super) queues: OrdMap<BrokerId, Arc<Vec<NamedQueue>>>,
-    pub(super) replication: Replication,
+    pub(super) cluster_settings: ClusterSettings,
     pub(super) links: OrdMap<(BrokerId, LinkId), Arc<Link>>,
     pub(super) homes: Homes,
     pub(super) recovery: Recovery,

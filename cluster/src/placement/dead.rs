@@ -15,7 +15,7 @@ use super::plan::{self, Absences, Candidate};
 pub(super) fn overdue(absences: &mut Absences, now: Moment, view: &State, all: &[Candidate]) -> Vec<Incarnation> {
     let missing = view.nodes().filter(|node| node.lease == Lease::Expired && !node.is_dead);
     let missing: Vec<Incarnation> = missing.map(|node| node.incarnation()).collect();
-    let grace = view.replication().replace_after().filter(|_| view.level() >= Level::MAINTENANCE);
+    let grace = view.cluster_settings().replace_after().filter(|_| view.level() >= Level::MAINTENANCE);
     absences.overdue(now, &missing, plan::suspected_cut(all).is_some(), grace.unwrap_or(Duration::MAX))
 }
 

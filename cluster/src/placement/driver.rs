@@ -305,7 +305,7 @@ pub(super) fn replicas(
     candidates: &[Candidate],
     leader: Option<NodeId>,
 ) -> BTreeMap<GroupId, Vec<NodeId>> {
-    let (current, sizes) = (view.all_replicas(), (view.shards(), view.replication().shard_replicas()));
+    let (current, sizes) = (view.all_replicas(), (view.shards(), view.cluster_settings().shard_replicas()));
     let of_homes = view.homes().flat_map(|it| plan::replicas_in_home((it.id, &it.region), candidates, current, sizes));
     plan::replicas(candidates, current, sizes, leader).into_iter().chain(of_homes).collect()
 }

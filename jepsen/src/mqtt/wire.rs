@@ -69,14 +69,15 @@ pub fn connect(version: Version, connect: Connect<'_>) -> Result<BytesMut, Error
         return Ok(out);
     }
     let mut packet = common!(v5);
-    packet.properties = connect.persistent.then(|| v5::ConnectProperties {
-        session_expiry_interval: Some(SESSION_EXPIRY_S),
+    packet.properties = Some(v5::ConnectProperties {
+        session_expiry_interval: connect.persistent.then_some(SESSION_EXPIRY_S),
         receive_maximum: None,
         max_packet_size: None,
         topic_alias_max: None,
         request_response_info: None,
         request_problem_info: None,
-        user_properties: Vec::new(),
+        // So the history has the reasons of transient refusals. Clients of MQTT 3.1.1 see only a closed socket.
+        user_properties: vec![("rookery-reason-codes".to_owned(), "1".to_owned())],
         authentication_method: None,
         authentication_data: None,
     });

@@ -944,7 +944,7 @@ pub struct Drain {
     #[prost(uint64, optional, tag = "10")]
     pub backlog_bytes: ::core::option::Option<u64>,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ClusterSettings {
     /// Replicas of each session shard, if there are enough nodes.
     #[prost(uint32, tag = "1")]
@@ -952,6 +952,9 @@ pub struct ClusterSettings {
     /// Seconds without a lease after which a node's replicas move to other nodes; -1: never.
     #[prost(int64, tag = "2")]
     pub replace_after: i64,
+    /// What an MQTT client gets from a node that is drained, busy or unavailable: `close` or `code`.
+    #[prost(string, tag = "3")]
+    pub transient_refusals: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UpdateClusterRequest {
@@ -961,6 +964,9 @@ pub struct UpdateClusterRequest {
     /// Seconds, at least 10; -1: never; absent: unchanged.
     #[prost(int64, optional, tag = "2")]
     pub replace_after: ::core::option::Option<i64>,
+    /// `close`: a closed socket, after which libraries reconnect; `code`: a reason code; empty: unchanged.
+    #[prost(string, tag = "3")]
+    pub transient_refusals: ::prost::alloc::string::String,
     #[prost(string, tag = "15")]
     pub request_id: ::prost::alloc::string::String,
 }

@@ -14,6 +14,7 @@ use rookery_base::limits::{CONNECT_DEADLINE, USUAL_PACKET_BYTES};
 use rookery_broker::mqtt::codec::{
     Connack, Connect, ConnectReturnCode, Dialect, Packet, ReasonCode, Sender, Version, decode, encode_within, split,
 };
+use rookery_broker::mqtt::session::Tolerance;
 use rookery_broker::{ClientsAnswer, Mail};
 use rookery_edge::auth::new_client_id;
 use rookery_edge::local::Refused;
@@ -70,7 +71,11 @@ async fn greet(hubs: Arc<Hubs>, arrival: Arrival, upgrade: OnUpgrade) -> Option<
             let (version, most) = (connect.version, packet_limit(&connect));
             match admit(&hubs, &arrival, connect).await {
                 Ok(admission) => return Some(start(admission, socket, input).await),
-                Err(connack) => (version, most, connack),
+                Err(Some(connack)) => (version, most, connack),
+                Err(None) => {
+                    socket.close(code::GOING_AWAY, "").await;
+                    return None;
+                }
             }
         }
         Err((answer, why)) => {
@@ -135,15 +140,20 @@ struct Admission {
     subscriptions: Vec<Subscription>,
 }
 
-/// Asks the connect handler, then a worker. A refusal is noted, and has the CONNACK.
-async fn admit(hubs: &Arc<Hubs>, arrival: &Arrival, mut connect: Connect) -> Result<Admission, Box<Connack>> {
+/// Asks the connect handler, then a worker. A refusal is noted, and has the CONNACK unless that is withheld.
+async fn admit(hubs: &Arc<Hubs>, arrival: &Arrival, mut connect: Connect) -> Result<Admission, Option<Box<Connack>>> {
     let new_id = || new_client_id(hubs.parts.clock.wall(), &*hubs.parts.rng);
     let id = if connect.client_id.is_empty() { new_id() } else { connect.client_id.clone() };
+    let tolerance = Tolerance::of(&connect);
     let refuse = |label, why: Refused| {
         arrival.refuse(hubs, &id, label, &why.what);
+        if hubs.parts.state.borrow().cluster_settings().closes_on_transient() && tolerance.withholds(why.reason, false)
+        {
+            return None;
+        }
         let mut connack = Box::new(Connack::new(false, why.reason));
         connack.properties.reason_string = Some(why.what.into_owned());
-        connack
+        Some(connack)
     };
     let (version, is_old) = (connect.version, connect.version == Version::V311);
     let is_reserved = id.starts_with('$') || is_connection_id(&id) || is_unsigned_token(&id) || is_alias(&id);
@@ -162,7 +172,7 @@ async fn admit(hubs: &Arc<Hubs>, arrival: &Arrival, mut connect: Connect) -> Res
         user_properties: &connect.properties.user_properties,
     };
     let welcome = arrival.welcome(hubs, &source, Some(mqtt)).await;
-    let Welcome { mut profile, groups, verdict } = welcome.map_err(|unwelcome| refusal(unwelcome, version))?;
+    let Welcome { mut profile, groups, verdict } = welcome.map_err(|unwelcome| Some(refusal(unwelcome, version)))?;
     let (allowed, clean_start) = (profile.clone(), connect.clean_start);
     let refuse = |label, why: Refused| {
         // Otherwise the client may have a session, which has its own `disconnected`.

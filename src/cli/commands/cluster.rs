@@ -122,7 +122,7 @@ pub enum ClusterCommand {
     Drain(DrainOptions),
     /// Let a drained node take clients and lead groups again.
     Undrain(NodeChoice),
-    /// Change how many replicas the shards have, and when a dead node's replicas move to other nodes.
+    /// Change the cluster's settings: the replicas of shards, and how unavailable nodes refuse clients.
     #[command(group = clap::ArgGroup::new("settings").required(true).multiple(true))]
     Update {
         /// Replicas of each session shard: 3 or 5. With at least five nodes, 5 replicas tolerate any two failures.
@@ -131,6 +131,10 @@ pub enum ClusterCommand {
         /// How long a node may be offline before its replicas move, such as 10m; -1 for never.
         #[arg(long, value_name = "DURATION", group = "settings", allow_negative_numbers = true)]
         replace_after: Option<Lifetime>,
+        /// How a node that is drained, busy or unavailable refuses an MQTT client. Libraries reconnect after `close`;
+        /// some give up after a reason `code`.
+        #[arg(long, value_name = "HOW", group = "settings", value_parser = ["close", "code"])]
+        transient_refusals: Option<String>,
     },
     /// Back up the whole cluster while it runs. Keep the file secret: it contains the keys that sign credentials
     /// and certificates.
@@ -204,9 +208,11 @@ pub fn run(options: &ApiOptions, command: ClusterCommand) -> Result<(), Failure>
         ClusterCommand::Remove { node, confirmation } => remove::run(options, &node, confirmation),
         ClusterCommand::Drain(drain) => drain::drain(options, drain),
         ClusterCommand::Undrain(node) => drain::undrain(options, node),
-        ClusterCommand::Update { replicas, replace_after } => {
+        ClusterCommand::Update { replicas, replace_after, transient_refusals } => {
             let (replicas, replace_after) = (replicas.unwrap_or(0), seconds(replace_after));
-            let message = UpdateClusterRequest { replicas, replace_after, request_id: request_id() };
+            let transient_refusals = transient_refusals.unwrap_or_default();
+            let message =
+                UpdateClusterRequest { replicas, replace_after, transient_refusals, request_id: request_id() };
             output::describe(options.output, &call!(Api::find(options)?, ClusterClient.update(message))?);
             Ok(())
         }

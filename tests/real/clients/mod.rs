@@ -8,6 +8,7 @@ mod mqttjs;
 mod own_client;
 pub mod page;
 mod paho;
+mod returning;
 
 use std::path::Path;
 

@@ -4,7 +4,7 @@ use tokio::process::Command;
 
 use crate::harness::{Talker, connect, credentials, next_message, output, script, three, tool};
 
-fn node(program: &str) -> Command {
+pub(super) fn node(program: &str) -> Command {
     let mut command = Command::new("node");
     command.arg(script(program)).env("NODE_PATH", tool("node/node_modules"));
     command

@@ -112,7 +112,12 @@ async fn the_backup_of_0_1_0_restores() {
 
 #[tokio::test]
 async fn the_data_of_0_2_0_opens() {
-    opens_a_year_later("0.2.0", has_the_content_of_0_2_0).await;
+    let check = async |cluster: &Cluster, expected: &Value| {
+        has_the_content_of_0_2_0(cluster, expected).await;
+        says(cluster, 1, &["cluster", "status"], &serde_json::json!({"settings": {"transient_refusals": "code"}}))
+            .await;
+    };
+    opens_a_year_later("0.2.0", check).await;
 }
 
 #[tokio::test]

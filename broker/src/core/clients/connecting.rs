@@ -12,7 +12,8 @@ use super::connection::{Claiming, Phase, Resuming};
 use super::{Client, Clients};
 use crate::core::keys::ConnKey;
 use crate::core::view::{Admitted, Applicant, AuthRequest, Passed};
-use crate::mqtt::codec::{Connect, Packet, Version, encode};
+use crate::mqtt::codec::{Connect, Packet, ReasonCode, Version, encode};
+use crate::mqtt::session::Tolerance;
 
 /// A connection's phase, as far as it matters for ending the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -120,6 +121,18 @@ impl Clients {
         if let Some(conn) = self.conn_mut(key) {
             (conn.is_local, conn.phase) = (is_local, Phase::Greeting(Some(admitted)));
         }
+    }
+
+    /// Notes which reason codes the client tolerates. A client inside a node handles all of them.
+    pub fn set_tolerance(&mut self, key: ConnKey, tolerance: Tolerance) {
+        if let Some(conn) = self.conn_mut(key).filter(|conn| !conn.is_local) {
+            conn.tolerance = tolerance;
+        }
+    }
+
+    /// See [`Tolerance::withholds`].
+    pub fn withholds(&self, key: ConnKey, reason: ReasonCode) -> bool {
+        self.conn(key).is_some_and(|conn| conn.tolerance.withholds(reason, matches!(conn.phase, Phase::Active(_))))
     }
 
     /// A CONNECT arrived. `None` if the connection is gone.

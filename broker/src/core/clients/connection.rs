@@ -12,7 +12,7 @@ use super::client::{Client, PENDING_ANSWERS};
 use crate::core::keys::{ConnKey, RouteIndex};
 use crate::core::view::{Admitted, Transport};
 use crate::mqtt::codec::Connect;
-use crate::mqtt::session::OutBuffer;
+use crate::mqtt::session::{OutBuffer, Tolerance};
 
 /// Bytes of acknowledgements and other answers that may wait for a client, above the limit for messages: about one
 /// turn's worth.
@@ -36,6 +36,7 @@ pub(super) struct Conn {
     pub transport: Transport,
     /// Whether it comes from inside the node.
     pub is_local: bool,
+    pub tolerance: Tolerance,
     pub opened: Moment,
     /// An incomplete packet, or packets that arrived while nothing was read from the client.
     pub unread: BytesMut,
@@ -158,6 +159,7 @@ impl Conn {
             listens: false,
             transport,
             is_local: false,
+            tolerance: Tolerance::Both,
             opened: now,
             unread: BytesMut::new(),
             out: OutBuffer::default(),

@@ -53,7 +53,7 @@ fn p4_pubrec_waits_for_every_destination_and_is_not_given_early() {
 #[test]
 fn the_receive_maximum_counts_until_pubcomp() {
     let mut w = World::new();
-    let (from, _) = w.connect(Version::V5, "p");
+    let from = w.connect_limited(Settings { strict_receive_maximum: true, ..Settings::default() });
     let most = Settings::default().receive_maximum;
     for n in 1..=most {
         publish_2(&mut w, from, n, false);
@@ -89,7 +89,7 @@ fn a_refusal_comes_before_anything_is_delivered() {
 fn refused_publishes_count_until_that_is_told() {
     let mut w = World::new();
     w.peer_wants("t");
-    let (from, _) = w.connect(Version::V5, "p");
+    let from = w.connect_limited(Settings { strict_receive_maximum: true, ..Settings::default() });
     w.publish(from, "t", Some(1));
     let forbidden =
         |n| Publish { topic: "$x".into(), qos: QoS::ExactlyOnce, packet_id: Some(id(n)), ..Publish::default() };

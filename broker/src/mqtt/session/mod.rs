@@ -27,6 +27,7 @@ mod receipt;
 mod settings;
 mod share;
 pub mod stamp;
+mod transient;
 mod unsent;
 mod window;
 
@@ -49,6 +50,7 @@ pub use reason::Ending;
 use rookery_base::clock::Moment;
 pub use settings::{HookTopics, Settings, UserNameRule, WillPolicy};
 pub use share::Undelivered;
+pub use transient::{Tolerance, ask_for_reason_codes};
 pub use unsent::Unsent;
 
 use self::alias::{InboundAliases, OutboundAliases};
@@ -70,7 +72,9 @@ pub struct Session {
     /// (MQTT 5 §3.1.2.11.7).
     pub wants_problem_information: bool,
     receive_maximum: u16,
-    /// Whether the client has exceeded that, and is slowed down instead of disconnected.
+    /// See [`Settings::strict_receive_maximum`].
+    is_strict: bool,
+    /// Whether the client has exceeded the Receive Maximum, and is slowed down instead of disconnected.
     overruns: bool,
     aliases: InboundAliases,
     aliases_out: OutboundAliases,
@@ -99,6 +103,7 @@ impl Session {
             acks: PendingAcks::default(),
             wants_problem_information: connect.properties.request_problem_information.unwrap_or(true),
             receive_maximum: settings.receive_maximum,
+            is_strict: settings.strict_receive_maximum,
             overruns: false,
             aliases: InboundAliases::new(settings.topic_alias_maximum),
             aliases_out: OutboundAliases::new(connect),

@@ -52,9 +52,11 @@ impl Session {
         let doubtful = publish.packet_id.is_some_and(|id| self.doubtful.remove(&id)) && publish.dup;
         let takes_room = publish.qos != QoS::AtMostOnce && again.is_none();
         if takes_room && self.version == Version::V5 && self.unacknowledged() >= usize::from(self.receive_maximum) {
+            // A link exceeds it only if this session has stale handshakes, which the link learns from the DISCONNECT.
+            let is_strict = self.is_strict || self.is_link();
             // A bridge of mosquitto 2.0 sends its retained and unacknowledged messages at once after each CONNACK. If it
             // were disconnected, it would never get past them.
-            self.overruns |= publish.retain || publish.dup;
+            self.overruns |= !is_strict || publish.retain || publish.dup;
             if !self.overruns {
                 return Err(Ending::with(
                     ReasonCode::RECEIVE_MAXIMUM_EXCEEDED,
@@ -132,11 +134,12 @@ impl Session {
         Ok(if known { ReasonCode::SUCCESS } else { ReasonCode::PACKET_ID_NOT_FOUND })
     }
 
-    /// Whether to stop reading from the client. MQTT 3.1.1 cannot announce a Receive Maximum, so the server reads no
-    /// further instead. Publishes that wait for PUBREL do not count, because PUBREL comes only if the server reads.
+    /// Whether to stop reading from the client. MQTT 3.1.1 cannot announce a Receive Maximum, and some clients of
+    /// MQTT 5 ignore it. Publishes that wait for PUBREL do not count, because PUBREL comes only if the server reads.
     pub fn paused(&self) -> bool {
         let (most, completions) = (usize::from(self.receive_maximum), self.feed().map(|it| &it.handshakes.completions));
-        (self.version == Version::V311 || self.overruns) && self.acks.len() >= most
+        self.version == Version::V311 && self.acks.len() >= most
+            || self.overruns && self.acks.len() > most
             || completions.is_some_and(|it| it.len() >= most)
     }
 

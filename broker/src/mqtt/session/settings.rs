@@ -16,6 +16,8 @@ pub struct Settings {
     pub max_packet: usize,
     /// QoS 1 and 2 publishes that a client may have unacknowledged (MQTT 5 §3.3.4), 1 to 65,535.
     pub receive_maximum: u16,
+    /// Whether an MQTT 5 client that exceeds the Receive Maximum is disconnected instead of slowed down.
+    pub strict_receive_maximum: bool,
     /// QoS 1 and 2 publishes that the server may have unacknowledged towards a client, even if the client allows more.
     pub send_maximum: u16,
     /// Topic aliases that a client may set; 0: none.
@@ -161,6 +163,7 @@ impl Default for Settings {
         Self {
             max_packet: rookery_base::limits::USUAL_PACKET_BYTES,
             receive_maximum: 1024,
+            strict_receive_maximum: false,
             send_maximum: 1024,
             topic_alias_maximum: 64,
             keep_alive_maximum: 0,

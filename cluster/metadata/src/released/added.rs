@@ -6,7 +6,11 @@
 use super::Release;
 
 /// For each release: a struct, an enum or an `Enum::Variant`, and its new members with spaces between them.
-pub(super) const ADDED: &[(Release, &[(&str, &str)])] = &[(Release([0, 2, 0]), IN_0_2_0)];
+pub(super) const ADDED: &[(Release, &[(&str, &str)])] =
+    &[(Release([0, 2, 0]), IN_0_2_0), (Release([0, 3, 0]), IN_0_3_0)];
+
+const IN_0_3_0: &[(&str, &str)] =
+    &[("BrokerLimits", "strict_receive_maximum"), ("ClusterSettings", "closes_on_transient")];
 
 const IN_0_2_0: &[(&str, &str)] = &[
     ("AccessChange", "CreateUser DeleteUser List PatchRules PutUsers RemoveLists SetRules UpdateUser"),
@@ -28,6 +32,7 @@ const IN_0_2_0: &[(&str, &str)] = &[
     ("BrokerLimits", "queue_age_s queue_full queued_bytes queued_messages"),
     ("BrokerPatch", "cut_off_s on_publish_headers"),
     ("BrokerSettings", "client_auth home hook login on_publish_headers"),
+    ("ClusterSettings", "grace replicas"),
     ("CommandBody", "Access Home Link Maintenance Queue"),
     ("Direction", "Both In Out"),
     ("Drain", "rate until_restart"),
@@ -49,7 +54,7 @@ const IN_0_2_0: &[(&str, &str)] = &[
     ("ListPart", "added head is_refresh removed"),
     ("LoginAlgorithm", "Es384 Ps256 Rsa"),
     ("LoginRules", "any_client_id headers"),
-    ("Maintenance", "DeclareDead Drain LeaveAfterDelivery Recovery Replication Undrain"),
+    ("Maintenance", "DeclareDead Drain LeaveAfterDelivery Recovery Settings Undrain"),
     ("NamedQueue", "broker created_on filter id keep_s name partition_bytes partitions purges"),
     ("PushPatch", "headers"),
     ("PushTarget", "headers"),
@@ -61,7 +66,6 @@ const IN_0_2_0: &[(&str, &str)] = &[
     ("RecoveryStep::Begin", "lost sources"),
     ("Remote", "Broker Server"),
     ("RemoteServer", "ca certificate client_id is_mqtt_311 secrets url user_name"),
-    ("Replication", "grace replicas"),
     ("RulesChange", "ResealHeaders"),
     ("RulesChange::ResealHeaders", "broker new old"),
     ("SecretHeaders", "names sealed"),

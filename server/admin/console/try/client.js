@@ -11,6 +11,8 @@ const KEEP_ALIVE_S = 120;
 const PING_MS = 10_000;
 /** Stands for the CONNECT among the packet IDs. */
 const CONNECTING = 0;
+/** Without this property, a node that is drained or busy may close the socket without a CONNACK. */
+const ALL_REASON_CODES = [mqtt.USER_PROPERTY, ...mqtt.string("rookery-reason-codes"), ...mqtt.string("1")];
 /** @type {Record<number, string>} */
 const REASONS = {
   0x85: "client ID not valid",
@@ -64,7 +66,7 @@ export class Client {
         mqtt.string("MQTT"),
         [5, flags],
         mqtt.twoBytes(KEEP_ALIVE_S),
-        mqtt.NO_PROPERTIES,
+        [ALL_REASON_CODES.length, ...ALL_REASON_CODES],
         ...texts,
       );
     socket.onerror = socket.onclose = () => {

@@ -5,7 +5,7 @@ export const [SUBSCRIBE, SUBACK, UNSUBSCRIBE, UNSUBACK, PINGREQ, PINGRESP, DISCO
 export const [ASSIGNED_CLIENT_ID, SERVER_KEEP_ALIVE, REASON_STRING] = [0x12, 0x13, 0x1f];
 export const NO_PROPERTIES = [0];
 
-const USER_PROPERTY = 0x26;
+export const USER_PROPERTY = 0x26;
 const SUBSCRIPTION_ID = 0x0b;
 /** The properties that are numbers, by their size. All others have a length before them. */
 const NUMBERS = new Map([

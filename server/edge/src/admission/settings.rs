@@ -41,6 +41,7 @@ fn settings(limits: &BrokerLimits) -> Settings {
     Settings {
         max_packet: limits.packet_bytes as usize,
         receive_maximum: limits.receive_maximum,
+        strict_receive_maximum: limits.strict_receive_maximum,
         send_maximum: limits.inflight_maximum,
         topic_alias_maximum: limits.topic_alias_maximum,
         keep_alive_maximum: limits.keep_alive_max_s,

@@ -33,6 +33,7 @@ use rookery_broker::mqtt::codec::{
     Ack, Connack, Connect, Disconnect, MAX_PACKET, Packet, PacketId, Publish, QoS, ReasonCode, Subscribe,
     SubscribeFilter, Unsubscribe, Version,
 };
+use rookery_broker::mqtt::session::ask_for_reason_codes;
 use rookery_net::BoxStream;
 pub use text::read_text;
 
@@ -325,5 +326,6 @@ fn connect_packet(options: &Options) -> Connect {
     connect.password = options.password.clone().map(Bytes::from);
     connect.will = options.will.clone();
     connect.properties.session_expiry = options.session_expiry;
+    ask_for_reason_codes(&mut connect);
     connect
 }

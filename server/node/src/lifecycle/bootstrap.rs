@@ -21,7 +21,7 @@ use rookery_cluster::join::{self, JoinError, JoinToken, Joining, NodeFiles, PEER
 use rookery_config::Config;
 use rookery_edge::auth::{CA_KEY_PURPOSE, Sealer, new_api_token};
 use rookery_metadata::{
-    CommandBody, DEFAULT_MAX_NAMESPACES, Level, Maintenance, Metadata, Outcome, Replication, Scope,
+    ClusterSettings, CommandBody, DEFAULT_MAX_NAMESPACES, Level, Maintenance, Metadata, Outcome, Scope,
 };
 use rookery_net::Net;
 use rookery_net::pki::{ClusterCa, request_key_hash};
@@ -262,7 +262,7 @@ fn proposals(founding: &Founding, files: &NodeFiles, level: Level) -> Vec<Comman
         CommandBody::SetReplicas { groups: replicas },
         // So the cluster has all features from the moment that it is ready.
         CommandBody::RaiseLevel { to: level },
-        CommandBody::Maintenance(Maintenance::Replication(Replication::OF_NEW_CLUSTER)),
+        CommandBody::Maintenance(Maintenance::Settings(ClusterSettings::OF_NEW_CLUSTER)),
     ]
 }
 

@@ -69,6 +69,8 @@ view!(admin::ClusterSettings, |it| {
     replicas,
     /// Seconds without a lease after which a node's replicas move to other nodes; -1: never.
     replace_after,
+    /// What an MQTT client gets from a node that is drained, busy or unavailable: `close` or `code`.
+    transient_refusals,
 });
 
 view!(admin::RecoverShardsReply, |it| {
@@ -194,6 +196,8 @@ pub fn register(catalog: &mut Catalog) {
             replicas: body("replicas", Kind::Number { min: 3, max: 5 }, "Replicas of each session shard: 3 or 5."),
             replace_after: body("replace_after", Kind::Seconds,
                 "How long a node may have no lease before its replicas move to other nodes; at least 10."),
+            transient_refusals: body("transient_refusals", Kind::Word(&["close", "code"]),
+                "Whether a node that is drained, busy or unavailable closes an MQTT client's socket or sends a reason code."),
         });
         /// Creates a join token, with which further nodes can join.
         POST ROOT "/cluster/join_tokens", createJoinToken: create_join_token(CreateJoinTokenRequest {

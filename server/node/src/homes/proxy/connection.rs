@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use rookery_broker::core::{Applicant, Attempt, Passed, Transport, Watch};
 use rookery_broker::mqtt::codec::{Connect, MAX_PACKET, Packet, ReasonCode, Sender, decode, encode, split};
-use rookery_broker::mqtt::session::{Ending, connect};
+use rookery_broker::mqtt::session::{Ending, Tolerance, connect};
 use rookery_broker::transport::Incoming;
 use rookery_edge::refusals::{Kind, Refusal};
 use tokio::sync::oneshot;
@@ -34,7 +34,9 @@ pub(super) async fn serve(
     passed: Box<Passed>,
     ended: oneshot::Receiver<Ending>,
 ) {
-    let (connect, transport) = (connect_in(&passed.read), passed.transport);
+    let (connect, tolerance) = connect_in(&passed.read).unzip();
+    let tolerance = if passed.is_local { None } else { tolerance };
+    let transport = passed.transport;
     if incoming.attach().is_err() {
         return;
     }
@@ -55,7 +57,7 @@ pub(super) async fn serve(
     let opening = Opening::of(*passed, tunnels.parts.metadata.view().applied());
     let Ok(stream) = Box::pin(tunnels.open(opening)).await else {
         note(Attempt::Connect, NO_HOME);
-        return close(tunnels, socket, (connect, transport), Some(NO_HOME)).await;
+        return close(tunnels, socket, (connect, transport), tolerance, Some(NO_HOME)).await;
     };
     let ending = tokio::select! {
         ending = copy(&socket, &stream) => ending.map(|it| if tunnels.parts.lease.may_serve() { it } else { NO_LEASE }),
@@ -64,7 +66,7 @@ pub(super) async fn serve(
     if ending == Some(NO_MEMORY) {
         note(Attempt::Packet, NO_MEMORY);
     }
-    tokio::join!(stream.close(), close(tunnels, socket, (connect, transport), ending));
+    tokio::join!(stream.close(), close(tunnels, socket, (connect, transport), tolerance, ending));
 }
 
 /// Returns what the proxy has to tell the client, if the home could not.
@@ -85,7 +87,7 @@ async fn copy(socket: &Socket, stream: &Stream) -> Option<Ending> {
 }
 
 /// Decodes the client's CONNECT, and keeps only the fields that the proxy needs.
-fn connect_in(read: &[u8]) -> Option<Box<Connect>> {
+fn connect_in(read: &[u8]) -> Option<(Box<Connect>, Tolerance)> {
     let frame = split(read, MAX_PACKET).ok()??;
     let Ok(Packet::Connect(sent)) = decode(None, Sender::Client, frame.first_byte, frame.body(read)) else {
         return None;
@@ -93,16 +95,23 @@ fn connect_in(read: &[u8]) -> Option<Box<Connect>> {
     let mut kept = Connect { keep_alive: sent.keep_alive, ..Connect::new(sent.version, String::new()) };
     kept.properties.request_problem_information = sent.properties.request_problem_information;
     kept.properties.maximum_packet_size = sent.properties.maximum_packet_size;
-    Some(Box::new(kept))
+    Some((Box::new(kept), Tolerance::of(&sent)))
 }
 
 async fn close(
     tunnels: &Tunnels,
     socket: Socket,
     (connect, transport): (Option<Box<Connect>>, Transport),
+    tolerance: Option<Tolerance>,
     ending: Option<Ending>,
 ) {
     let last = connect.zip(ending).and_then(|(connect, ending)| {
+        let closes = tunnels.parts.metadata.view().cluster_settings().closes_on_transient();
+        let ending =
+            if socket.has_begun() { ending } else { Ending { reason: ReasonCode::SERVER_UNAVAILABLE, ..ending } };
+        if closes && tolerance.is_some_and(|it| it.withholds(ending.reason, socket.has_begun())) {
+            return None;
+        }
         let must_move = ending.reason == ReasonCode::USE_ANOTHER_SERVER;
         let elsewhere = must_move.then(|| tunnels.parts.workers.elsewhere(transport)).flatten();
         last_packet(&connect, socket.has_begun(), ending, elsewhere.as_deref())
@@ -119,8 +128,7 @@ async fn close(
 }
 
 fn last_packet(connect: &Connect, is_connected: bool, ending: Ending, elsewhere: Option<&str>) -> Option<Bytes> {
-    let unavailable = Ending { reason: ReasonCode::SERVER_UNAVAILABLE, ..ending };
-    let (refusal, most) = connect::refusal(unavailable, Some(connect), None);
+    let (refusal, most) = connect::refusal(ending, Some(connect), None);
     let wants_text = connect.properties.request_problem_information.unwrap_or(true);
     let packet = if is_connected { ending.packet(connect.version, wants_text, elsewhere)? } else { refusal };
     let mut bytes = BytesMut::new();

@@ -52,6 +52,10 @@ impl View for NodeServices {
         state.broker(broker).map(|broker| Arc::new(settings_of(&state, broker)))
     }
 
+    fn closes_on_transient(&self) -> bool {
+        self.metadata.view().cluster_settings().closes_on_transient()
+    }
+
     fn is_in_cell(&self, broker: BrokerId) -> bool {
         self.metadata.view().cell_of(broker) == self.cell
     }

@@ -44,7 +44,7 @@ impl Seen<'_> {
                 numbered("group", &even)
             ));
         }
-        let is_unchosen = self.state.replication().replicas.is_none() && migrate::is_finished(self.state).is_ok();
+        let is_unchosen = self.state.cluster_settings().replicas.is_none() && migrate::is_finished(self.state).is_ok();
         if is_unchosen && self.state.live_set().len() >= MOST_SHARD_REPLICAS {
             warnings.push(
                 "shards have three replicas, so the cluster does not tolerate two failures: choose with `rookery \

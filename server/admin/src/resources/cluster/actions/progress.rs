@@ -93,7 +93,7 @@ impl Seen<'_> {
         };
         let lost: Vec<GroupId> = staying.iter().copied().filter(|group| !has_majority(group)).collect();
         let stay = "Its replicas stay where they are";
-        Some(match (placement::suspected_cut(self.state), self.state.replication().replace_after()) {
+        Some(match (placement::suspected_cut(self.state), self.state.cluster_settings().replace_after()) {
             _ if !lost.is_empty() => format!(
                 "Start it: too few replicas of {} are left. If it is permanently lost, see `rookery cluster recover-shards`",
                 numbered("group", &lost)
