@@ -39,7 +39,7 @@ impl Disk {
         let disk = Self { folder };
         fs::create_dir_all(&disk.folder)?;
         File::create(disk.image())?.set_len(BYTES)?;
-        run(&mut tool("mkfs.ext4 -q -F -m 0 -N 8192 -E lazy_journal_init=1,nodiscard", disk.image()))?;
+        run(&mut tool("mkfs.ext4 -q -F -m 0 -N 32768 -E lazy_journal_init=1,nodiscard", disk.image()))?;
         disk.mount()?;
         Ok(disk)
     }

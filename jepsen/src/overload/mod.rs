@@ -19,7 +19,7 @@ use clap::ValueEnum;
 use futures_util::stream::{self, FuturesUnordered};
 use futures_util::{StreamExt, TryStreamExt};
 use rookery_check::history::Time;
-use rookery_check::history::overload::Measurement;
+use rookery_check::history::overload::{HIGHEST, Measurement};
 use tokio::sync::Notify;
 use tokio::task::unconstrained;
 use tokio::time::{sleep, timeout};
@@ -40,8 +40,6 @@ const CALIBRATION: Duration = Duration::from_secs(8);
 /// share of it.
 const DOUBLINGS: usize = 6;
 const KEEPS_UP: f64 = 0.75;
-/// The highest load, as a multiple of the capacity.
-const HIGHEST: f64 = 10.0;
 /// How long a patient client waits for an answer.
 const PATIENT: Duration = Duration::from_secs(30);
 /// How many clients prepare a load at the same time.

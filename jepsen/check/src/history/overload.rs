@@ -9,6 +9,9 @@ pub const FAMILY: &str = "overload";
 /// What the client IDs of the quiet tenant begin with.
 pub const QUIET_PREFIX: &str = "quiet-";
 
+/// The highest load, as a multiple of the most useful work before it.
+pub const HIGHEST: f64 = 10.0;
+
 /// The throughput at one level of load, in operations a second.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Level {

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{Finding, RECOVERY};
 use crate::facts::Facts;
 use crate::faults::{Span, family};
-use crate::history::overload::{FAMILY, Level, Measurement, QUIET_PREFIX, Usage};
+use crate::history::overload::{FAMILY, HIGHEST, Level, Measurement, QUIET_PREFIX, Usage};
 use crate::history::{Effect, Entry, Event, SECOND, Time};
 
 /// The share of the peak throughput that must remain at ten times the capacity.
@@ -193,8 +193,13 @@ impl Trial {
     }
 
     fn add_useful_work(&mut self) {
-        let Some(last) = self.levels.last() else { return };
-        let peak = self.levels.iter().map(|level| level.useful).fold(0.0, f64::max);
+        let Some((last, earlier)) = self.levels.split_last() else { return };
+        let capacity = earlier.iter().map(|level| level.useful).fold(0.0, f64::max);
+        // A run that ended early has not reached the highest load.
+        if earlier.is_empty() || (last.offered / capacity).round() < HIGHEST {
+            return;
+        }
+        let peak = capacity.max(last.useful);
         let share = if peak > 0.0 { last.useful / peak } else { 0.0 };
         self.add(Bar::UsefulWork, share >= USEFUL_SHARE, format!("{share:.2} of {peak:.0}/s"), self.position);
     }

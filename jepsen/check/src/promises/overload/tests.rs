@@ -45,6 +45,7 @@ fn useful_work_at_the_last_level_is_compared_with_the_peak() {
     assert_eq!(Overloaded::new().found_with(levels([50.0, 100.0, 80.0])), NOTHING);
     assert_eq!(Overloaded::new().found_with(levels([50.0, 100.0, 79.0])), ["collapse"]);
     assert_eq!(Overloaded::new().found_with(levels([0.0; 3])), ["collapse"]);
+    assert_eq!(Overloaded::new().found_with(levels([250.0, 500.0, 100.0])), NOTHING, "only twice the capacity");
 }
 
 #[test]
