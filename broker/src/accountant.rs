@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use rookery_base::ids::{BrokerId, WorkerId};
 use rookery_base::limits::ACCOUNT_STEP_BYTES;
 
+use super::bodies::Bodies;
 use super::core::{MemoryLimit, Usage};
 
 /// The sums, shared by the workers of one incarnation.
@@ -23,6 +24,8 @@ pub struct Accountant {
     /// The total of this accountant and its siblings.
     of_node: Arc<AtomicUsize>,
     books: Mutex<Books>,
+    /// Shared with its siblings.
+    pub(crate) bodies: Bodies,
 }
 
 #[derive(Debug, Default)]
@@ -41,13 +44,13 @@ struct Book {
 impl Accountant {
     /// For a node that may buffer `most` bytes.
     pub fn new(most: usize) -> Self {
-        Self { most, of_node: Arc::default(), books: Mutex::default() }
+        Self { most, of_node: Arc::default(), books: Mutex::default(), bodies: Bodies::new(most) }
     }
 
     /// An empty accountant for other workers of the same node. Both count towards one limit.
     #[must_use]
     pub fn sibling(&self) -> Self {
-        Self { most: self.most, of_node: self.of_node.clone(), books: Mutex::default() }
+        Self { most: self.most, of_node: self.of_node.clone(), books: Mutex::default(), bodies: self.bodies.clone() }
     }
 
     /// Takes a worker's report. Returns the limit that the broker has reached, if any. On the node's bytes, a broker
@@ -78,6 +81,11 @@ impl Accountant {
     /// Bytes of all brokers.
     pub fn total(&self) -> usize {
         self.books.lock().total
+    }
+
+    /// Bytes of the large bodies on the node. [`Accountant::total`] counts a body for each client, and this counts it once.
+    pub fn body_bytes(&self) -> usize {
+        self.bodies.total()
     }
 
     /// The brokers that buffer `ACCOUNT_STEP_BYTES` or more, with their bytes. The node's limit bounds how many there

@@ -1,6 +1,7 @@
 //! The workers, which serve the clients. `mqtt` is the protocol, `core` decides (both PURE), and `worker` does the I/O.
 
 mod accountant;
+mod bodies;
 pub mod budgets;
 pub mod core;
 mod mailbox;

@@ -15,7 +15,7 @@ use super::routes::Waiter;
 use super::tenants::is_shared;
 use super::{ConnKey, Core, DropReason, Dropped, Effect};
 use crate::mqtt::codec::{QoS, ReasonCode};
-use crate::mqtt::session::{Debt, Dequeued, Ending, Lender, LoanOrder, Settings};
+use crate::mqtt::session::{Debt, Dequeued, Ending, Lender, LoanOrder, Message, Settings};
 
 const QUEUE_DELETED: Ending =
     Ending::with(ReasonCode::ADMINISTRATIVE_ACTION, "a queue that this client reads was deleted");
@@ -131,7 +131,9 @@ impl Core {
             return;
         }
         let (qos, retain) = (message.qos.min(options.qos), message.retain && options.retain_as_published);
-        client.session_mut().take_loan(now, debt, message, (qos, retain), options.id.as_slice());
+        let broker = client.broker();
+        let hold = |message: &mut Message<'_>| self.room.hold(broker, message);
+        client.session_mut().take_loan(now, debt, message, (qos, retain), options.id.as_slice(), hold);
         self.stats.publishes_delivered += 1;
         self.tenants[tenant].count_delivered(1);
         if self.traces.are_on() {

@@ -6,6 +6,7 @@ use rookery_base::clock::Moment;
 use rookery_base::ids::BrokerId;
 
 use super::clients::{Buffered, Holding};
+use super::room::{BodyPool, Room};
 use super::tenants::{MemoryBudget, MemoryLimit, Usage};
 use super::{ConnKey, Core};
 
@@ -13,6 +14,11 @@ impl Core {
     /// Takes the memory for subscriptions, sessions, wills and traces from the node's budget.
     pub fn share_budget(&mut self, budget: Arc<dyn MemoryBudget>) {
         self.tenants.share_budget(budget);
+    }
+
+    /// Holds large bodies together with the node's other workers.
+    pub fn share_bodies(&mut self, pool: Arc<dyn BodyPool>) {
+        self.room = Room::new(Some(pool));
     }
 
     /// What is held of a connection's input; `None` if it is closing. The driver counts it in the node's budgets.

@@ -7,7 +7,7 @@ use super::clients::Skipped;
 use super::keys::TenantIndex;
 use super::publish::publish_in;
 use super::routes::Waiter;
-use super::tenants::Receiver;
+use super::tenants::{MemoryLimit, Receiver};
 use super::{ConnKey, Core, DropReason, Effect};
 use crate::mqtt::codec::{PacketId, QoS, ReasonCode};
 use crate::mqtt::session::{DedupKey, Delivery, Message};
@@ -35,12 +35,19 @@ impl Core {
         if message.handshake.is_some() && self.is_repetition(tenant, to, message) {
             return;
         }
-        let limit = self.tenants[tenant].memory_limit();
+        let fits = !message.is_large() || self.hold_large(tenant, to, message);
+        let limit = if fits { self.tenants[tenant].memory_limit() } else { Some(MemoryLimit::Node) };
         let mut delivered = 0;
+        let mut written = 0;
         for receiver in to {
             let own = publisher == Some(receiver.conn);
             let Some(receiver) = (if own { receiver.for_own_publishes() } else { Some(receiver) }) else { continue };
-            let result = self.clients.deliver(now, receiver, message, limit.is_some());
+            let result = if fits || !self.gets_directly(receiver, message) {
+                self.clients.deliver(now, receiver, message, limit.is_some())
+            } else {
+                Err(Skipped::MemoryLimit)
+            };
+            written += usize::from(result == Ok(Delivery::Written));
             if self.traces.are_on() {
                 let (step, why) = match &result {
                     Ok(Delivery::Written) => ("sent", ""),
@@ -69,6 +76,27 @@ impl Core {
         }
         self.stats.publishes_delivered += delivered;
         self.tenants[tenant].count_delivered(delivered);
+        self.tenants.copied(tenant, written * message.copied_bytes(), self.room.capacity);
+    }
+
+    /// Puts a large message into the node's pool, if any of `to` needs it. False if there is no room.
+    #[cold]
+    fn hold_large(&self, tenant: TenantIndex, to: &[Receiver], message: &mut Message<'_>) -> bool {
+        let broker = self.tenants[tenant].broker();
+        let fits = self.room.fits(broker, message);
+        if fits && to.iter().any(|receiver| self.gets_directly(receiver, message)) {
+            self.room.hold(broker, message);
+        }
+        fits
+    }
+
+    /// Whether the client may get the message, and not through its session's queue.
+    fn gets_directly(&self, to: &Receiver, message: &Message<'_>) -> bool {
+        let is_queued = message.qos.min(to.qos) != QoS::AtMostOnce && message.share.is_none();
+        self.clients.client(to.conn).is_some_and(|client| {
+            let is_fed = is_queued && client.session().feed().is_some();
+            !is_fed && !client.admitted().acl.hides(message.topic)
+        })
     }
 
     /// Whether this worker has delivered the message before. If not, remembers it. Shards do that for the sessions that

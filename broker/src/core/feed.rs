@@ -8,15 +8,16 @@ use std::time::Duration;
 use rookery_base::clock::{Moment, UnixMillis};
 use rookery_base::ids::{BrokerId, ClientId, GroupId, SessionName};
 use rookery_base::limits::PUBLISH_TIMEOUT;
-use rookery_shard::worker_api::{FeedOrder, Holder, QueueState, Reader, Refusals, Sharding};
+use rookery_shard::worker_api::{FeedOrder, Holder, QueueState, Reader, Refusals, Sharding, Stretch};
 use rookery_shard::{Addressed, Progress, Receivers};
 
 use super::clients::Client;
 use super::keys::RouteIndex;
+use super::room::WaitList;
 use super::routes::{Routes, Waiter};
 use super::{ConnKey, Core, Effect};
 use crate::mqtt::codec::{QoS, ReasonCode};
-use crate::mqtt::session::{Marks, Message};
+use crate::mqtt::session::{LARGE_BYTES, Marks, Message, Pause};
 
 /// How often a worker tells the shards what its clients have acknowledged, unless a feed cannot wait. After a crash,
 /// the QoS 1 messages of this time come again.
@@ -40,6 +41,8 @@ pub(super) struct Feeds {
     /// When this worker began to wait for the shards' filters.
     began: Option<Moment>,
     refusals: Arc<Refusals>,
+    /// The feeds with [`Pause::Room`].
+    without_room: WaitList,
 }
 
 impl Feeds {
@@ -54,6 +57,7 @@ impl Feeds {
             next_report: Moment::default(),
             began: None,
             refusals: Arc::default(),
+            without_room: WaitList::default(),
         }
     }
 
@@ -215,6 +219,49 @@ impl Core {
         routes.into_iter().filter(|route| self.routes.await_all(*route, broker, waiter)).count() as u16
     }
 
+    /// Whether the client gets these messages now. If they do not fit, they stay in the queue, and its feed pauses.
+    pub(super) fn admit_stretch(&mut self, key: ConnKey, stretch: &Stretch, out: &mut Vec<Effect>) -> bool {
+        let is_behind = self.is_behind(key);
+        let Some(client) = self.clients.active(key) else { return false };
+        let broker = client.broker();
+        let Some(feed) = client.session_mut().feed_mut() else { return false };
+        if !feed.expects(stretch.first) {
+            return false;
+        }
+        let pause = if is_behind {
+            Pause::Client
+        } else if stretch.messages.iter().all(|(_, body)| self.room.fits_queued(broker, body)) {
+            return true;
+        } else {
+            self.feeds.without_room.push(broker, key, stretch.cost() as usize);
+            Pause::Room
+        };
+        self.stats.memory_waits += 1;
+        let rewind = feed.rewind(stretch.first, pause);
+        out.extend(order(client, rewind));
+        false
+    }
+
+    /// Whether the client must take its messages before it gets more, because its broker is short of memory.
+    pub(super) fn is_behind(&mut self, key: ConnKey) -> bool {
+        self.clients.connected(key).is_some_and(|(client, output)| {
+            self.tenants[client.tenant()].memory_limit().is_some()
+                && output.len() + client.session().queued_bytes() >= LARGE_BYTES
+        })
+    }
+
+    /// Resumes the feeds for whose next messages the node has room now.
+    fn resume_feeds(&mut self, out: &mut Vec<Effect>) {
+        self.feeds.without_room.retain(|key| self.clients.served(key).is_some());
+        for key in self.feeds.without_room.take(|broker| self.room.left(broker)) {
+            if let Some(client) = self.clients.active(key)
+                && let Some(resume) = client.session_mut().feed_mut().and_then(|feed| feed.resume(Pause::Room))
+            {
+                out.extend(order(client, resume));
+            }
+        }
+    }
+
     /// The connection may have something for a shard.
     pub(super) fn note_feed(&mut self, key: ConnKey) {
         if let Some(session) = self.clients.served(key).map(Client::session) {
@@ -235,6 +282,7 @@ impl Core {
     /// Once a second, sends the reports that could wait. Sending them together saves commits.
     pub(super) fn tick_feeds(&mut self, now: Moment, out: &mut Vec<Effect>) {
         self.feeds.began.get_or_insert(now);
+        self.resume_feeds(out);
         if now >= self.feeds.next_report {
             self.feeds.next_report = now.next(REPORT_EVERY);
             std::mem::take(&mut self.feeds.unreported).into_iter().for_each(|key| self.tell_shard(key, true, out));
@@ -243,6 +291,7 @@ impl Core {
 
     fn tell_shard(&mut self, key: ConnKey, timed: bool, out: &mut Vec<Effect>) {
         self.settle_loans(key, out);
+        let is_behind = self.is_behind(key);
         let Some(client) = self.clients.active(key) else { return };
         let (nonce, epoch) = (client.nonce(), client.epoch());
         let is_limited = self.tenants[client.tenant()].memory_limit().is_some();
@@ -250,6 +299,8 @@ impl Core {
         while let Some(progress) = feed.take_report(timed) {
             out.push(Effect::Progress { nonce, epoch, progress: progress.into() });
         }
-        out.extend(feed.take_credit(is_limited).and_then(|credit| order(client, credit)));
+        if !is_behind && let Some(more) = feed.resume(Pause::Client).or_else(|| feed.take_credit(is_limited)) {
+            out.extend(order(client, more));
+        }
     }
 }

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 
 use rookery_base::clock::Moment;
 use rookery_base::ids::{BrokerId, GroupId, Nonce};
-use rookery_base::limits::FORWARD_BATCH_BYTES;
 use rookery_base::topics::Partition;
 use rookery_shard::worker_api::{Borrower, Fate, Loan, QueueReport, QueueReports, ReportedMessages, Stretch};
 use rookery_shard::{Delivery, QueuedMessage};
@@ -15,7 +14,7 @@ use super::keys::TenantIndex;
 use super::tenants::is_shared;
 use super::{ConnKey, Core, DropReason, Dropped, Effect};
 use crate::mqtt::codec::ReasonCode;
-use crate::mqtt::session::{Dequeued, Ending, FedTerms, Reading};
+use crate::mqtt::session::{Dequeued, Ending, FedTerms, Message, Reading};
 
 /// `None` if the message was not dropped.
 fn reason(fate: Fate) -> Option<DropReason> {
@@ -39,14 +38,15 @@ impl Core {
     pub(super) fn on_fed(&mut self, now: Moment, nonce: Nonce, stretch: &Stretch, out: &mut Vec<Effect>) {
         // The client may be gone by now.
         let Some(key) = self.clients.by_claim(nonce) else { return };
-        if stretch.messages.iter().any(|(_, body)| self.lacks_memory_for(key, body)) {
-            self.note_last_refusal(key, NO_MEMORY);
-            return self.end(key, NO_MEMORY, out);
+        if !self.admit_stretch(key, stretch, out) {
+            return;
         }
         let Some((client, output)) = self.clients.connected(key) else { return };
         let (index, acl) = (client.tenant(), client.admitted().acl.clone());
         let tenant = &mut self.tenants[index];
-        let terms = |topic: &str, delivery: Delivery| {
+        let terms = |message: &mut Message<'_>, delivery: Delivery| {
+            self.room.hold(tenant.broker(), message);
+            let topic = message.topic;
             let mut all_ids =
                 || tenant.matches(topic).receivers.iter().find(|it| it.conn == key).map(|it| it.ids.clone());
             let ids = if delivery.has_more_ids { all_ids() } else { None };
@@ -106,10 +106,9 @@ impl Core {
         self.after_feeding(key, pumped, out);
     }
 
-    /// A shard sends a whole message for any credit, and each client gets a copy. So credit does not bound large ones.
+    /// A shard lends a whole message for any credit, so credit does not bound large ones.
     fn lacks_memory_for(&self, key: ConnKey, body: &[u8]) -> bool {
-        body.len() > FORWARD_BATCH_BYTES
-            && self.clients.served(key).is_some_and(|it| self.tenants[it.tenant()].memory_limit().is_some())
+        self.clients.served(key).is_some_and(|client| !self.room.fits_queued(client.broker(), body))
     }
 
     fn after_feeding(&mut self, key: ConnKey, pumped: Result<(), Ending>, out: &mut Vec<Effect>) {

@@ -39,6 +39,7 @@ mod read;
 mod refusals;
 mod resume;
 mod retain;
+mod room;
 mod roster;
 mod routes;
 mod sample;
@@ -82,6 +83,8 @@ pub use self::keys::ConnKey;
 pub use self::refusals::{Attempt, Refusal};
 pub use self::retain::Retaining;
 use self::retain::Retention;
+pub use self::room::BodyPool;
+use self::room::Room;
 pub use self::roster::PAST_CONNECTIONS;
 pub use self::routes::Batch;
 use self::routes::Routes;
@@ -108,6 +111,7 @@ pub struct Core {
     clients: Clients,
     tenants: Tenants,
     routes: Routes,
+    room: Room,
     // State that only one of the other modules uses.
     feeds: Feeds,
     wills: Wills,
@@ -165,6 +169,7 @@ impl Core {
             clients: Clients::default(),
             tenants: Tenants::new(seed),
             routes,
+            room: Room::new(None),
             feeds,
             wills: Wills::default(),
             events: Events::default(),
@@ -270,6 +275,7 @@ impl Core {
             Input::Feed(FeedEvent::Filters { shard, changes, .. }) => self.on_shard_filters(*shard, changes),
             Input::Feed(&FeedEvent::Appended { shard, through }) => self.on_accepted(Holder::Shard(shard), through),
             Input::Feed(FeedEvent::Loans(loans)) => self.on_loans(now, loans, out),
+            Input::Feed(FeedEvent::Sync(_)) => {}
             Input::Feed(FeedEvent::Refusals(refusals)) => self.feeds.refuse(refusals.clone()),
             Input::Feed(FeedEvent::Reports { shard, broker, reports, .. }) => {
                 self.on_reports((*shard, *broker), reports, out)

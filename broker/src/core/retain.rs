@@ -7,6 +7,7 @@
 //!   publish is already in the mailbox of every worker.
 //! - Batches go to the store before subscribers' reads. So the reads find this worker's own publishes.
 
+mod admit;
 mod confirm;
 mod read;
 
@@ -23,6 +24,7 @@ use rookery_shard::worker_api::{Holder, Replicas, Retained};
 pub(super) use rookery_storage::retained::Publisher;
 use rookery_storage::retained::{Record, Time};
 
+use self::admit::PageAdmission;
 use self::confirm::Unconfirmed;
 use super::keys::{RouteIndex, TenantIndex};
 use super::routes::Waiter;
@@ -64,6 +66,7 @@ pub(super) struct Retention {
     readers: BTreeSet<ConnKey>,
     /// Connections whose next page could not be read. They try again at the next tick.
     delayed: BTreeSet<ConnKey>,
+    admission: PageAdmission,
 }
 
 #[cfg(test)]

@@ -121,6 +121,8 @@ pub struct Stats {
     pub subscriptions_refused: BTreeMap<&'static str, u64>,
     /// How often a publisher had to wait because its broker's topics were costly to match.
     pub matching_pauses: u64,
+    /// How often queued or retained messages were left in their store for lack of memory.
+    pub memory_waits: u64,
     /// States that should be impossible but occurred.
     pub impossible: BTreeMap<&'static str, u64>,
 }

@@ -19,6 +19,7 @@ use crate::mqtt::codec::{
 use crate::testing::{BROKER as B, Rig as World};
 
 mod again;
+mod bodies;
 mod bursts;
 mod confirm;
 mod costs;

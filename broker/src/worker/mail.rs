@@ -134,7 +134,7 @@ fn on_cluster(shared: &Shared, event: ClusterEvent) {
         ClusterEvent::Events(batch) => shared.step(Input::Events(&batch)),
         ClusterEvent::Feed(event) => {
             shared.step(Input::Feed(&event));
-            if let FeedEvent::Filters { receipt, .. } = event {
+            if let FeedEvent::Filters { receipt, .. } | FeedEvent::Sync(receipt) = event {
                 receipt.done();
             }
         }

@@ -19,6 +19,8 @@ const WAITING_CLOSES: usize = 64;
 #[derive(Debug, Default)]
 pub(super) struct Following {
     readers: BTreeMap<Reader, ((WorkerId, Nonce), Cursor)>,
+    /// Readers that have put messages back. What the leader sent before it heard of that is ignored.
+    rewound: BTreeSet<Reader>,
     borrowers: BTreeMap<Borrower, Borrowing>,
     link: Option<Linked>,
     disk: DiskFill,
@@ -110,12 +112,17 @@ impl Following {
     pub(super) fn order(&mut self, to: (WorkerId, Nonce), reader: Reader, order: FeedOrder) {
         match &order {
             FeedOrder::Open { wants, credit } => {
-                self.readers.insert(reader, (to, Cursor { wants: wants.clone(), credit: *credit }));
+                if self.readers.insert(reader, (to, Cursor { wants: wants.clone(), credit: *credit })).is_some() {
+                    self.rewound.insert(reader);
+                }
             }
             FeedOrder::Credit(more) => {
                 self.readers.entry(reader).and_modify(|(_, cursor)| cursor.credit += i64::from(*more));
             }
-            FeedOrder::Close => _ = self.readers.remove(&reader),
+            FeedOrder::Close => {
+                self.readers.remove(&reader);
+                self.rewound.remove(&reader);
+            }
         }
         self.request(Request::Feed(reader, order));
     }
@@ -172,8 +179,12 @@ impl Following {
                 continue;
             };
             if !cursor.advance(&stretch) {
+                if self.rewound.contains(&reader) {
+                    continue;
+                }
                 return Err(OutOfOrder);
             }
+            self.rewound.remove(&reader);
             by_worker.entry(*worker).or_default().push((*nonce, stretch));
         }
         Ok(())

@@ -10,7 +10,7 @@ use rookery_base::backoff::Backoff;
 use rookery_base::ids::{GroupId, NodeId, Nonce, WorkerId};
 use rookery_shard::worker_api::{BorrowOrder, Borrower, ClusterEvent, FeedEvent, FeedOrder, Reader, Receipt};
 use tokio::sync::{Notify, watch};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::following::{Following, OutOfOrder};
 use super::pressure::Pressure;
@@ -20,6 +20,10 @@ use super::{DiskFill, FeedsConfig, service};
 
 /// Pauses between links. They grow while links bring nothing. The longest is far shorter than the timeout of a barrier.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(400));
+/// After so many bytes of messages, a link lets the workers catch up. In their mailboxes, each receiver has a copy of its own.
+const UNHANDLED_BYTES: u64 = 1 << 20;
+/// Maximum wait for the workers. A link shares its connection with Raft, which a hanging worker must not stop.
+const WORKERS_WITHIN: Duration = Duration::from_millis(250);
 
 pub(super) struct Link {
     shard: GroupId,
@@ -115,13 +119,28 @@ impl Link {
             false => service::call(peers, leader, self.shard, *own, requests).await,
         };
         let Some(mut replies) = replies else { return };
+        let mut unhandled = 0;
         while let Some(reply) = replies.next().await {
+            unhandled += reply.message_bytes();
             if self.take(reply).is_err() {
                 *has_worked = false;
                 return tracing::error!(shard = %self.shard, %leader, "queued messages came out of order: please report this");
             }
             *has_worked = true;
+            if unhandled >= UNHANDLED_BYTES {
+                unhandled = 0;
+                self.await_workers().await;
+            }
         }
+    }
+
+    /// Waits until the workers have handled what was posted to them.
+    async fn await_workers(&self) {
+        let handled = Arc::new(Notify::new());
+        let tell = handled.clone();
+        let receipt = Receipt::new(self.config.workers.len(), Box::new(move || tell.notify_one()));
+        self.config.post_to_all(&FeedEvent::Sync(receipt.into()));
+        let _ = timeout(WORKERS_WITHIN, handled.notified()).await;
     }
 
     fn begin_link(self: &Arc<Self>) -> BoxStream<'static, Vec<Request>> {

@@ -92,6 +92,20 @@ fn stretch(first: u64, count: usize) -> Stretch {
 }
 
 #[test]
+fn a_rewound_reader_ignores_what_was_on_its_way() {
+    let mut following = Following::default();
+    let to = (WorkerId(1), Nonce(2));
+    following.order(to, READER, open(5, 200));
+    assert_eq!(following.on_messages(vec![(READER, stretch(5, 2))], &mut BTreeMap::new()), Ok(()));
+    following.order(to, READER, open(5, 0));
+    following.order(to, READER, open(5, 100));
+    let mut by_worker = BTreeMap::new();
+    assert_eq!(following.on_messages(vec![(READER, stretch(7, 2)), (READER, stretch(5, 1))], &mut by_worker), Ok(()));
+    assert_eq!(by_worker[&to.0], [(to.1, stretch(5, 1))]);
+    assert_eq!(following.on_messages(vec![(READER, stretch(7, 1))], &mut by_worker), Err(OutOfOrder));
+}
+
+#[test]
 fn the_next_link_goes_on_where_the_last_one_was() {
     let (mut following, mut by_worker) = (Following::default(), BTreeMap::new());
     following.order((WorkerId(1), Nonce(2)), READER, open(5, 100));

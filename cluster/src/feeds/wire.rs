@@ -62,6 +62,17 @@ impl Request {
     }
 }
 
+impl Reply {
+    /// About the bytes of the messages that it brings.
+    pub(super) fn message_bytes(&self) -> u64 {
+        match self {
+            Self::Messages(all) => all.iter().map(|(_, stretch)| stretch.cost()).sum(),
+            Self::Loans(all) => all.iter().map(|(_, loan)| Stretch::cost_of(&loan.body)).sum(),
+            _ => 0,
+        }
+    }
+}
+
 /// Splits items into the lists of several replies. Each has at most [`FRAME_BYTES`] and one item.
 pub(super) fn frames<T>(items: Vec<T>, bytes_of: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
     let (mut frames, mut bytes) = (Vec::<Vec<T>>::new(), FRAME_BYTES);

@@ -103,19 +103,21 @@ impl Clients {
         }
     }
 
-    /// Delivers publishes of one topic at QoS 0; `None` if the client is not served.
+    /// Delivers publishes of one topic at QoS 0. Also returns the bytes written. `None` if the client is not served.
     pub fn deliver_group<'a>(
         &mut self,
         key: ConnKey,
         topic: &str,
         payloads: impl Iterator<Item = &'a [u8]>,
-    ) -> Option<GroupDelivery> {
+    ) -> Option<(GroupDelivery, usize)> {
         let (client, out) = self.connected(key).filter(|(client, _)| !client.admitted().acl.hides(topic))?;
+        let before = out.len();
         let delivered = client.session.deliver_group(out, topic, payloads);
+        let bytes = out.len() - before;
         if delivered.written > 0 {
             self.mark_dirty(key);
         }
-        Some(delivered)
+        Some((delivered, bytes))
     }
 
     /// Delivers a message to one client only, such as a retained message; `None` if the client is not served. The

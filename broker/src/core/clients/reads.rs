@@ -105,10 +105,19 @@ impl Client {
         read.asked
     }
 
+    /// The last page was not delivered, and must be requested again.
+    pub fn repeat_page(&mut self) {
+        if let Some(read) = self.reads.next.existing().and_then(VecDeque::front_mut) {
+            read.asked = false;
+            read.restarted = false;
+        }
+    }
+
     /// Whether the client already got this message of the current page, as a new publish.
     pub fn has_seen(&self, message: &Message<'_>) -> bool {
         let before = self.reads.next.front().map_or(0, |read| read.seen_before);
-        self.reads.seen.get(before..).unwrap_or_default().contains(&hash_of(message))
+        let seen = self.reads.seen.get(before..).unwrap_or_default();
+        !seen.is_empty() && seen.contains(&hash_of(message))
     }
 
     /// The current page is delivered. The next one begins at `next`; `None` after the last.

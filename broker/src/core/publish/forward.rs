@@ -179,6 +179,9 @@ impl Core {
 
     fn committed_for_connection(&mut self, waiter: Waiter) {
         let (Waiter::Release { conn, .. } | Waiter::Page(conn) | Waiter::Assigned(conn)) = waiter else { return };
+        if matches!(waiter, Waiter::Page(_)) {
+            self.on_page_committed(conn);
+        }
         // The client may be gone by now.
         let Some(session) = self.clients.active(conn).map(|client| client.session_mut()) else { return };
         match waiter {

@@ -157,9 +157,10 @@ impl Core {
     /// Delivers publishes of one topic together, at QoS 0; `false` if the client is not connected.
     fn deliver_at_once(&mut self, tenant: TenantIndex, key: ConnKey, topic: &str, payloads: &Payloads<'_>) -> bool {
         let payloads = payloads.clone().map(|(_, payload)| payload);
-        let Some(delivered) = self.clients.deliver_group(key, topic, payloads) else { return false };
+        let Some((delivered, bytes)) = self.clients.deliver_group(key, topic, payloads) else { return false };
         self.stats.publishes_delivered += delivered.written;
         self.tenants[tenant].count_delivered(delivered.written);
+        self.tenants.copied(tenant, bytes, self.room.capacity);
         self.count_dropped(tenant, DropReason::Subscriber(Dropped::TooLarge), delivered.too_large);
         self.count_dropped(tenant, DropReason::Subscriber(Dropped::SlowSubscriber), delivered.slow);
         true

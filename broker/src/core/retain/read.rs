@@ -13,7 +13,7 @@ use crate::core::tenants::Options;
 use crate::mqtt::codec::{
     MAX_PACKET, PublishRef, QoS, RetainHandling, Sender, SubscribeFilter, Version, decode_publish, split,
 };
-use crate::mqtt::session::{Delivery, Marks, Message, Settings, stamp};
+use crate::mqtt::session::{Delivery, LARGE_BYTES, Marks, Message, Settings, stamp};
 
 /// Most messages in a page.
 const PAGE_MESSAGES: usize = 256;
@@ -63,10 +63,16 @@ impl Core {
     }
 
     fn read_next(&mut self, key: ConnKey, out: &mut Vec<Effect>) {
+        if self.is_behind(key) {
+            return;
+        }
         // The client may be gone by now.
         let Some((client, output)) = self.clients.connected(key) else { return };
         let settings = client.settings();
-        let most = page_bounds(settings);
+        let mut most = page_bounds(settings);
+        if self.tenants[client.tenant()].memory_limit().is_some() {
+            most.bytes = most.bytes.min(LARGE_BYTES);
+        }
         // Queued messages go first. When the client has taken them, `continue_reads` is called.
         let has_room = output.len() < READ_BELOW.min(settings.outbound_bytes) && client.session().queued_bytes() == 0;
         let has_room = has_room && client.session().feed().is_none_or(|feed| !feed.copies.awaits_commit);
@@ -82,8 +88,9 @@ impl Core {
         }
     }
 
-    /// Has the next flush request the pages that the store could not read.
+    /// Has the next flush request the pages that the store could not read, or that did not fit.
     pub(in crate::core) fn retry_reads(&mut self) {
+        self.repeat_pages();
         std::mem::take(&mut self.retention.delayed).into_iter().for_each(|key| self.continue_reads(key));
     }
 
@@ -105,6 +112,9 @@ impl Core {
         // The client may be gone, or may have subscribed again.
         if !self.clients.active(key).is_some_and(|client| client.takes_page(filter)) {
             return self.continue_reads(key);
+        }
+        if !self.admit_page(key, filter, &page) {
+            return;
         }
         if page.delayed {
             self.retention.delayed.insert(key);
@@ -144,6 +154,9 @@ impl Core {
             self.routes.append(route, broker, |body| body.put_item(&done));
         }
         let waits = self.routes.await_unsent(route, broker, Waiter::Page(key));
+        if waits {
+            self.retention.admission.queue(key, broker, page);
+        }
         client.session_mut().feed_mut().into_iter().for_each(|feed| feed.copies.awaits_commit = waits);
     }
 
@@ -187,6 +200,7 @@ impl Core {
         if self.queue_retained(key, options, &mut message, found.stamp.time.0) {
             return;
         }
+        self.room.hold(self.tenants[tenant].broker(), &mut message);
         message.dedup_key = self.next_dedup_key(publish.qos);
         let ids: Vec<u32> = options.id.into_iter().collect();
         match self.clients.deliver_own(now, key, &mut message, options.qos, true, &ids) {
@@ -221,7 +235,7 @@ fn seconds_left(found: &Found, now: UnixMillis) -> Option<u32> {
     found.expires.map(|at| u32::try_from(at.0.saturating_sub(now.0).div_ceil(1000)).unwrap_or(u32::MAX))
 }
 
-fn decoded(message: &[u8]) -> Option<(Option<Publisher>, PublishRef<'_>)> {
+pub(super) fn decoded(message: &[u8]) -> Option<(Option<Publisher>, PublishRef<'_>)> {
     let (by, message) = Publisher::decode(message)?;
     let frame = split(message, MAX_PACKET).ok()??;
     Some((by, decode_publish(Version::V5, Sender::Client, frame.first_byte, frame.body(message)).ok()?))

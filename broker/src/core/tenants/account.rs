@@ -43,6 +43,8 @@ pub(super) struct Account {
     clients: usize,
     /// Bytes from its clients that are not parsed or wait on routes, as of the last recount.
     others: usize,
+    /// Bytes that were written for its clients since `clients` last changed.
+    copied: usize,
     budget: usize,
     reported: usize,
     /// Whether a report is due.
@@ -53,7 +55,7 @@ pub(super) struct Account {
 
 impl Default for Account {
     fn default() -> Self {
-        Self { clients: 0, others: 0, budget: usize::MAX, reported: 0, listed: false, limit: None }
+        Self { clients: 0, others: 0, copied: 0, budget: usize::MAX, reported: 0, listed: false, limit: None }
     }
 }
 
@@ -62,9 +64,18 @@ impl Account {
         self.clients + self.others
     }
 
+    #[inline]
+    pub fn copied(&mut self, bytes: usize, most: usize) {
+        self.copied += bytes;
+        if self.copied > most {
+            self.limit.get_or_insert(MemoryLimit::Node);
+        }
+    }
+
     /// A client's buffered bytes have changed. Returns whether a report has become due.
     pub fn buffered(&mut self, before: usize, now: usize) -> bool {
         self.clients = (self.clients + now).saturating_sub(before);
+        self.copied = 0;
         let due = !self.listed && self.bytes().abs_diff(self.reported) >= ACCOUNT_STEP_BYTES;
         self.listed |= due;
         due

@@ -163,6 +163,13 @@ impl Tenants {
         }
     }
 
+    /// Counts bytes that were copied for the tenant's clients in this step. Beyond `most`, the tenant reaches its limit at
+    /// once: a batch for many subscribers could fill the node before the accountant hears of it.
+    #[inline]
+    pub fn copied(&mut self, tenant: TenantIndex, bytes: usize, most: usize) {
+        self.table[tenant].account.copied(bytes, most);
+    }
+
     /// A tick has passed, so each tenant may match more topics.
     pub fn repay(&mut self) {
         self.table.iter_mut().for_each(|(_, tenant)| tenant.repay());

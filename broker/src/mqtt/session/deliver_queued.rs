@@ -84,7 +84,7 @@ impl Session {
         &mut self,
         Reading { now, time, reads_retained, is_traced }: Reading,
         stretch: &Stretch,
-        mut terms: impl FnMut(&str, Delivery) -> FedTerms,
+        mut terms: impl FnMut(&mut Message<'_>, Delivery) -> FedTerms,
     ) -> u64 {
         let (Some(feed), mut damaged) = (self.window.feed.as_mut(), 0) else { return 0 };
         for (position, (tag, body)) in (stretch.first..).zip(&stretch.messages) {
@@ -104,10 +104,10 @@ impl Session {
                     if marks.time.is_some() && !delivery.is_stored_copy {
                         feed.copies.note_publish(message.topic, marks.time, reads_retained);
                     }
-                    let FedTerms { is_allowed, ids } = terms(message.topic, delivery);
+                    message.share_payload_with(body);
+                    let FedTerms { is_allowed, ids } = terms(&mut message, delivery);
                     let (one, retain) =
                         (Some(delivery.id).filter(|id| *id > 0), message.retain && delivery.retain_as_published);
-                    message.share_payload_with(body);
                     let qos = feed.link_qos.map_or(qos, |least| qos.max(least));
                     let kept = message.keep(now, qos, retain, ids.as_deref().unwrap_or(one.as_slice()));
                     arrived = Arrived { kept: Some(kept), is_allowed, is_expired, ..arrived };

@@ -32,8 +32,11 @@ const RETAINED_REPORTS: usize = 8;
 #[derive(Debug)]
 pub struct Feed {
     shard: GroupId,
-    /// The positions to ask for, until the feed is opened.
+    /// The positions to ask for, until the feed is opened. They stay if they have gaps, for [`Feed::rewind`].
     wants: Positions,
+    /// The position of a message that was put back, until it has come again.
+    rewound_to: Option<u64>,
+    pause: Option<Pause>,
     /// Messages that have arrived and are not sent, and the credit that they take.
     arrived: VecDeque<Arrived>,
     arrived_cost: u64,
@@ -71,6 +74,15 @@ pub struct Feed {
     reports: VecDeque<u64>,
     /// The number of reports that are answered.
     answered: u64,
+}
+
+/// What a feed waits for after it has put messages back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pause {
+    /// The client must take what it has got.
+    Client,
+    /// The node must have room for a large message.
+    Room,
 }
 
 /// A message from the shard.
@@ -145,6 +157,8 @@ impl Feed {
             reports: VecDeque::new(),
             answered: 0,
             wants,
+            rewound_to: None,
+            pause: None,
         }
     }
 
@@ -181,12 +195,38 @@ impl Feed {
 
     /// The first order to the shard's leader.
     pub fn open(&mut self) -> FeedOrder {
-        FeedOrder::Open { wants: std::mem::take(&mut self.wants), credit: self.credit as i64 }
+        let wants = if self.wants.ranges().len() > 1 { self.wants.clone() } else { std::mem::take(&mut self.wants) };
+        FeedOrder::Open { wants, credit: self.credit as i64 }
     }
 
-    /// Whether [`Feed::take_credit`] or [`Feed::take_report`] has something that cannot wait.
+    /// Whether the messages from position `first` on are the next ones. They are not if they were on their way at a rewind.
+    pub fn expects(&mut self, first: u64) -> bool {
+        self.rewound_to.take_if(|position| *position == first);
+        self.rewound_to.is_none()
+    }
+
+    /// Puts back the messages that have just come, from position `first` on. The leader sends nothing until [`Feed::resume`].
+    pub fn rewind(&mut self, first: u64, pause: Pause) -> FeedOrder {
+        if self.wants.is_empty() {
+            self.wants.push(first..u64::MAX);
+        }
+        self.wants.remove_before(first);
+        self.rewound_to = Some(first);
+        self.pause = Some(pause);
+        FeedOrder::Open { wants: self.wants.clone(), credit: 0 }
+    }
+
+    /// Asks again for the messages that were put back, if the feed has this `pause`.
+    pub fn resume(&mut self, pause: Pause) -> Option<FeedOrder> {
+        self.pause.take_if(|own| *own == pause)?;
+        self.credit = FIRST_CREDIT;
+        self.freed = 0;
+        Some(FeedOrder::Open { wants: self.wants.clone(), credit: self.credit as i64 - self.arrived_cost as i64 })
+    }
+
+    /// Whether [`Feed::take_credit`], [`Feed::resume`] or [`Feed::take_report`] has something that cannot wait.
     pub fn is_due(&self) -> bool {
-        self.freed >= self.credit / 2 || self.must_report()
+        self.freed >= self.credit / 2 || self.must_report() || self.pause == Some(Pause::Client)
     }
 
     /// Whether the shard has yet to be told of anything.
@@ -196,7 +236,7 @@ impl Feed {
 
     /// More credit for the leader, once half of it is used up. `is_limited`: the broker has no memory to spare.
     pub fn take_credit(&mut self, is_limited: bool) -> Option<FeedOrder> {
-        if self.freed < self.credit / 2 {
+        if self.freed < self.credit / 2 || self.pause.is_some() {
             return None;
         }
         let (before, freed) = (self.credit, std::mem::take(&mut self.freed));

@@ -168,7 +168,7 @@ impl Session {
         self.loans.sent.values().filter(|(_, qos)| *qos == QoS::ExactlyOnce).count() as u64
     }
 
-    /// Takes a borrowed message. [`Session::pump`] sends it.
+    /// Takes a borrowed message. [`Session::pump`] sends it. `hold` gets it with its final properties.
     pub fn take_loan(
         &mut self,
         now: Moment,
@@ -176,12 +176,14 @@ impl Session {
         message: Message<'_>,
         (qos, retain): (QoS, bool),
         ids: &[u32],
+        hold: impl FnOnce(&mut Message<'_>),
     ) {
         let replayed = self.lender(debt.number).filter(|it| it.is_replay).and_then(|it| it.partition);
         let place = replayed.map(|it| [(PARTITION, it.topics.number.into()), (POSITION, debt.lent.position)]);
         let properties = place.map(|place| with_properties(&message, &place));
         let mut message = message;
         message.properties = properties.as_deref().map_or(message.properties, Forwardable::stored);
+        hold(&mut message);
         let loans = self.loans.made();
         loans.bytes += debt.cost.bytes as usize;
         loans.arrived.push_back((debt, message.keep(now, qos, retain, ids)));

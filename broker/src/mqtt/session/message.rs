@@ -1,6 +1,7 @@
 //! A message on its way to any number of clients. It is encoded once per protocol version and stored once where clients
 //! can share it.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
@@ -12,6 +13,10 @@ use super::{OutBuffer, SHARE_FROM, stamp};
 use crate::mqtt::codec::{
     EncodeError, Forwardable, PacketId, PublishHead, PublishRef, QoS, Version, encode_publish, encode_publish_header,
 };
+
+/// A payload or a list of properties of more bytes is *large*. A node holds it once, and only if it has room. Each
+/// connection may hold this much whatever the budgets say.
+pub const LARGE_BYTES: usize = 16 << 10;
 
 /// Identifies a message among the recent ones, so that a trace can follow it across nodes. Numbers repeat after 65,535.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -80,6 +85,8 @@ pub struct Message<'a> {
     /// Encoded QoS 0 packets by version, kept as soon as a second client of that version needs one.
     encoded: [Encoded; 2],
     shared: Option<Bytes>,
+    /// Set only for large properties.
+    shared_properties: Option<Bytes>,
     stored: Option<Arc<Stored>>,
 }
 
@@ -154,6 +161,7 @@ impl<'a> Message<'a> {
             dedup_key: DedupKey::default(),
             encoded: Default::default(),
             shared: None,
+            shared_properties: None,
             stored: None,
         }
     }
@@ -188,6 +196,7 @@ impl<'a> Message<'a> {
             dedup_key: DedupKey::default(),
             encoded: Default::default(),
             shared: (stored.payload.len() >= SHARE_FROM).then(|| stored.payload.clone()),
+            shared_properties: (stored.properties.len() > LARGE_BYTES).then(|| stored.properties.clone()),
             stored: None,
         }
     }
@@ -238,6 +247,41 @@ impl<'a> Message<'a> {
         self.shared = Some(body.slice_ref(self.payload));
     }
 
+    /// Whether its payload or its properties exceed [`LARGE_BYTES`].
+    #[inline]
+    pub fn is_large(&self) -> bool {
+        self.payload.len() > LARGE_BYTES || self.properties.len() > LARGE_BYTES
+    }
+
+    /// About how many bytes are copied for each client to which it is written.
+    #[inline]
+    pub fn copied_bytes(&self) -> usize {
+        let payload = if self.payload.len() < SHARE_FROM { self.payload.len() } else { 0 };
+        let properties = if self.shared_properties.is_none() { self.properties.len() } else { 0 };
+        self.topic.len() + properties + payload
+    }
+
+    /// Its payload and its properties, as far as they are large.
+    pub fn large_parts(&self) -> impl Iterator<Item = Cow<'a, [u8]>> {
+        let payload = (self.payload.len() > LARGE_BYTES).then_some(Cow::Borrowed(self.payload));
+        payload.into_iter().chain(self.large_properties().map(Cow::Owned))
+    }
+
+    fn large_properties(&self) -> Option<Vec<u8>> {
+        (self.properties.len() > LARGE_BYTES).then(|| self.properties.parts().concat())
+    }
+
+    /// For each large part, its copies use the equal bytes that `find` returns, or else those that `add` returns. The
+    /// message must not change afterwards.
+    pub fn share_large_parts(&mut self, find: impl Fn(&[u8]) -> Option<Bytes>, add: impl Fn(Bytes) -> Bytes) {
+        if self.payload.len() > LARGE_BYTES {
+            let own = self.shared.take();
+            let add_own = || add(own.unwrap_or_else(|| Bytes::copy_from_slice(self.payload)));
+            self.shared = Some(find(self.payload).unwrap_or_else(add_own));
+        }
+        self.shared_properties = self.large_properties().map(|own| find(&own).unwrap_or_else(|| add(own.into())));
+    }
+
     fn shared_payload(&mut self) -> Bytes {
         self.shared.get_or_insert_with(|| Bytes::copy_from_slice(self.payload)).clone()
     }
@@ -252,14 +296,17 @@ impl<'a> Message<'a> {
         if let Some(stored) = &self.stored {
             return stored.clone();
         }
-        let mut properties = BytesMut::with_capacity(self.properties.len());
-        self.properties.copy_to(&mut properties);
+        let properties = self.shared_properties.clone().unwrap_or_else(|| {
+            let mut properties = BytesMut::with_capacity(self.properties.len());
+            self.properties.copy_to(&mut properties);
+            properties.freeze()
+        });
         let stored = Arc::new(Stored {
             topic: self.topic.into(),
             qos: self.qos,
             retain: self.retain,
             expiry: self.expiry,
-            properties: properties.freeze(),
+            properties,
             // The first clone of `Bytes` allocates, and sockets get copies of small payloads anyway.
             payload: match self.shared.is_none() && self.payload.len() < SHARE_FROM {
                 true => Bytes::copy_from_slice(self.payload),
@@ -280,6 +327,25 @@ impl<'a> Message<'a> {
         with_stamp: bool,
     ) -> bool {
         let properties = self.properties_for(with_stamp);
+        if let Some(shared) = &self.shared_properties {
+            let mut header = BytesMut::new();
+            if encode_publish_header(&mut header, version, head, properties, self.payload.len()).is_err() {
+                return false;
+            }
+            // The header ends with the properties, without a stamp at their beginning. MQTT 3.1.1 has none.
+            let shared = shared.slice(shared.len().saturating_sub(properties.len())..);
+            match header.strip_suffix(&shared[..]) {
+                Some(own) if !shared.is_empty() => {
+                    out.copy(own);
+                    out.share(shared);
+                }
+                _ => out.copy(&header),
+            }
+            if !self.payload.is_empty() {
+                out.share(self.shared_payload());
+            }
+            return true;
+        }
         if self.payload.len() >= SHARE_FROM {
             let payload_len = self.payload.len();
             let header = out.write(|to| encode_publish_header(to, version, head, properties, payload_len));

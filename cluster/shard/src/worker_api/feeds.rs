@@ -22,6 +22,8 @@ pub enum FeedEvent {
     Messages(Vec<(Nonce, Stretch)>),
     /// Messages of shared queues for the worker's connections.
     Loans(Vec<(Borrower, Loan)>),
+    /// The worker calls [`Receipt::done`], which shows that it has handled the earlier events.
+    Sync(Arc<Receipt>),
     /// The publishes that the worker must refuse from now on.
     Refusals(Arc<Refusals>),
     /// What has become of messages in a shard that this node leads. The clones of `unread` count such events.
@@ -91,7 +93,7 @@ pub struct Reader {
 /// What a reader asks for. Messages come while it has credit; the last one may exceed that.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FeedOrder {
-    /// It `wants` these positions, and has so much `credit`.
+    /// It `wants` these positions, and has so much `credit`. Repeating this order rewinds the feed.
     Open { wants: Positions, credit: i64 },
     /// It has so much more credit.
     Credit(u32),

@@ -25,7 +25,7 @@ pub fn budgets(budgets: &Budgets, page: &mut Page) {
     );
 }
 
-/// What the workers have refused or delayed because of a broker's filters.
+/// What the workers have refused or delayed because of a broker's filters or its memory.
 pub(super) fn filters(workers: &[(Stats, usize)], page: &mut Page) {
     let refused = ["memory", "shapes"].map(|limit| {
         let n: u64 = workers.iter().filter_map(|(stats, _)| stats.subscriptions_refused.get(limit)).sum();
@@ -35,6 +35,11 @@ pub(super) fn filters(workers: &[(Stats, usize)], page: &mut Page) {
         "rookery_subscriptions_refused_total",
         "Subscriptions refused because their broker was at a limit on this node, by reason.",
         refused,
+    );
+    page.counter(
+        "rookery_memory_waits_total",
+        "How often queued or retained messages were left in their store for lack of memory.",
+        workers.iter().map(|(stats, _)| stats.memory_waits).sum::<u64>(),
     );
     page.counter(
         "rookery_matching_pauses_total",

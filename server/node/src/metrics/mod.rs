@@ -227,6 +227,11 @@ fn buffers(accountant: &Accountant, page: &mut Page) {
         "Bytes of messages buffered on this node, of all brokers.",
         accountant.total(),
     );
+    page.gauge(
+        "rookery_body_bytes",
+        "Bytes of large message bodies that wait for clients, each counted once.",
+        accountant.body_bytes(),
+    );
     page.gauges(
         "rookery_broker_buffered_bytes",
         "Bytes of messages buffered on this node, for each broker with 1 MiB or more.",
