@@ -14,6 +14,7 @@ use rookery_base::ids::{BrokerId, WorkerId};
 use rookery_base::limits::ACCOUNT_STEP_BYTES;
 
 use super::bodies::Bodies;
+use super::budgets::Fill;
 use super::core::{MemoryLimit, Usage};
 
 /// The sums, shared by the workers of one incarnation.
@@ -39,6 +40,8 @@ struct Book {
     bytes: usize,
     /// Bytes by worker, without zeros.
     workers: BTreeMap<WorkerId, usize>,
+    /// The broker's own limit, as last reported.
+    budget: usize,
 }
 
 impl Accountant {
@@ -64,6 +67,7 @@ impl Accountant {
         };
         let before = before.unwrap_or_default();
         book.bytes = book.bytes + usage.bytes - before;
+        book.budget = usage.budget;
         let bytes = book.bytes;
         if bytes == 0 {
             books.brokers.remove(&usage.broker);
@@ -86,6 +90,18 @@ impl Accountant {
     /// Bytes of the large bodies on the node. [`Accountant::total`] counts a body for each client, and this counts it once.
     pub fn body_bytes(&self) -> usize {
         self.bodies.total()
+    }
+
+    /// How full the budget for waiting messages is.
+    pub fn fill(&self) -> Fill {
+        let used = self.of_node.load(Ordering::Relaxed);
+        let books = self.books.lock();
+        let large = books.brokers.iter().filter(|(_, book)| book.bytes >= ACCOUNT_STEP_BYTES);
+        let largest = large.max_by_key(|(_, book)| book.bytes);
+        let is_exhausted =
+            largest.is_some_and(|(_, book)| book.bytes > book.budget.min(self.most.saturating_sub(used)));
+        let largest = largest.map(|(broker, book)| (*broker, book.bytes));
+        Fill { part: "buffer", used, most: self.most, largest, is_exhausted }
     }
 
     /// The brokers that buffer `ACCOUNT_STEP_BYTES` or more, with their bytes. The node's limit bounds how many there
@@ -136,7 +152,9 @@ mod tests {
     fn a_full_node_refuses_whoever_fills_it_and_not_the_others() {
         let accountant = Accountant::new(50 * MIB);
         assert_eq!(accountant.report(WorkerId(0), usage(1, 25)), None);
+        assert!(!accountant.fill().is_exhausted);
         assert_eq!(accountant.report(WorkerId(0), usage(1, 26)), Some(MemoryLimit::Node));
+        assert_eq!((accountant.fill().is_exhausted, accountant.fill().largest), (true, Some((BrokerId(1), 26 * MIB))));
         assert_eq!(accountant.report(WorkerId(1), usage(2, 10)), None);
         assert_eq!(accountant.report(WorkerId(0), usage(3, 14)), Some(MemoryLimit::Node));
         assert_eq!(accountant.report(WorkerId(1), usage(4, 1)), None, "a step is everybody's");

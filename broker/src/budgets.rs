@@ -48,6 +48,8 @@ pub enum Payer {
 pub struct Budgets {
     unauthenticated: Mutex<Unauthenticated>,
     shares: Mutex<Shares>,
+    /// What the node's replicas of shards hold.
+    stored: Mutex<Shares>,
     evicted: AtomicU64,
     refused: AtomicU64,
 }
@@ -67,17 +69,49 @@ pub struct BudgetStats {
     pub refused: u64,
 }
 
+/// How full one part of a node's memory is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Fill {
+    /// The name of the part. Its setting is `limits.{part}_mib`.
+    pub part: &'static str,
+    /// Bytes in use.
+    pub used: usize,
+    /// The size of the part, in bytes.
+    pub most: usize,
+    /// The broker that holds the most, with its bytes, if that is 1 MiB or more.
+    pub largest: Option<(BrokerId, usize)>,
+    /// Whether clients are refused or wait. A broker gets only a share, so this happens before `used` reaches `most`.
+    pub is_exhausted: bool,
+}
+
 impl Budgets {
-    /// `unauthenticated` bytes for connections without a credential, and `clients` bytes for all payers together.
-    pub fn shared_by(holders: Holders, unauthenticated: usize, clients: usize) -> Arc<Self> {
-        let (unauthenticated, shares) =
-            (Unauthenticated::new(unauthenticated).into(), Shares::new(clients, holders).into());
-        Arc::new(Self { unauthenticated, shares, evicted: AtomicU64::new(0), refused: AtomicU64::new(0) })
+    /// `unauthenticated` bytes for connections without a credential, `clients` bytes for all payers together, and
+    /// `sessions` bytes for the node's replicas of shards.
+    pub fn shared_by(holders: Holders, unauthenticated: usize, clients: usize, sessions: usize) -> Arc<Self> {
+        Arc::new(Self {
+            unauthenticated: Unauthenticated::new(unauthenticated).into(),
+            shares: Shares::new(clients, holders.clone()).into(),
+            stored: Shares::new(sessions, holders).into(),
+            evicted: AtomicU64::new(0),
+            refused: AtomicU64::new(0),
+        })
     }
 
-    /// As [`Budgets::shared_by`], for brokers that belong to no account.
+    /// As [`Budgets::shared_by`], for brokers that belong to no account, and without a limit for sessions.
     pub fn new(unauthenticated: usize, clients: usize) -> Arc<Self> {
-        Self::shared_by(Box::new(|broker| Holder::NODE.broker(broker)), unauthenticated, clients)
+        Self::shared_by(Arc::new(|broker| Holder::NODE.broker(broker)), unauthenticated, clients, usize::MAX)
+    }
+
+    /// What a replica holds for `broker` has changed from `before` to `now` bytes. It is committed, so nothing is refused.
+    pub fn book_stored(&self, broker: BrokerId, before: usize, now: usize) {
+        self.stored.lock().book(Payer::Broker(broker), before, now);
+    }
+
+    /// How full the budgets for unauthenticated connections, for clients and for sessions are.
+    pub fn fills(&self) -> [Fill; 3] {
+        let unauthenticated = self.unauthenticated.lock().fill();
+        let clients = self.shares.lock().fill("client", Shares::has_room_to_keep);
+        [unauthenticated, clients, self.stored.lock().fill("session", Shares::has_room_to_store)]
     }
 
     /// Budgets that refuse nothing.
@@ -101,5 +135,9 @@ impl MemoryBudget for Budgets {
 
     fn has_room(&self, broker: BrokerId, more: usize) -> bool {
         self.shares.lock().has_room_to_keep(Payer::Broker(broker), more)
+    }
+
+    fn has_room_to_store(&self, broker: BrokerId, more: usize) -> bool {
+        self.stored.lock().has_room_to_store(Payer::Broker(broker), more)
     }
 }

@@ -2,19 +2,25 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 
 use rookery_base::ids::BrokerId;
 use rookery_base::quota::{Holder, Ledger, Limits};
 
-use super::Payer;
+use super::{Fill, Payer};
 
 /// A broker that holds this much is shown in the metrics, bytes.
 const LARGE_BYTES: usize = 1 << 20;
+/// A broker may store this many times what it leaves free. Sessions size a cluster, so a lone broker must get most of it.
+const STORED_PER_FREE: usize = 7;
+/// A broker that cannot take this much more has exhausted its share, in bytes.
+const EXHAUSTED_BYTES: usize = 128 << 10;
 
 /// Finds the account and the namespace of a broker. It must not wait.
-pub type Holders = Box<dyn Fn(BrokerId) -> Holder + Send>;
+pub type Holders = Arc<dyn Fn(BrokerId) -> Holder + Send + Sync>;
 
 pub(super) struct Shares {
+    most: usize,
     ledger: Ledger,
     holders: Holders,
     /// Without zeros. The holder is kept, because a broker may be deleted while it holds something.
@@ -29,7 +35,7 @@ impl fmt::Debug for Shares {
 
 impl Shares {
     pub fn new(most: usize, holders: Holders) -> Self {
-        Self { ledger: Ledger::new(Limits { node: most as u64, ..Limits::NONE }), holders, held: BTreeMap::new() }
+        Self { most, ledger: Ledger::new(Limits { node: most as u64, ..Limits::NONE }), holders, held: BTreeMap::new() }
     }
 
     pub fn total(&self) -> usize {
@@ -63,6 +69,19 @@ impl Shares {
     /// can still send packets.
     pub fn has_room_to_keep(&self, payer: Payer, more: usize) -> bool {
         self.has_room(payer, more + (self.of(payer).1 + more) / 3)
+    }
+
+    /// Whether `payer` may store `more` bytes in shards.
+    pub fn has_room_to_store(&self, payer: Payer, more: usize) -> bool {
+        let left_free = (self.ledger.must_leave(&self.of(payer).0) as usize + more) / STORED_PER_FREE;
+        self.total() + more + left_free <= self.most
+    }
+
+    /// How full these shares are, by the rule `has_room`.
+    pub fn fill(&self, part: &'static str, has_room: fn(&Self, Payer, usize) -> bool) -> Fill {
+        let largest = self.large().into_iter().max_by_key(|(_, bytes)| *bytes);
+        let is_exhausted = largest.is_some_and(|(broker, _)| !has_room(self, Payer::Broker(broker), EXHAUSTED_BYTES));
+        Fill { part, used: self.total(), most: self.most, largest, is_exhausted }
     }
 
     fn of(&self, payer: Payer) -> (Holder, usize) {

@@ -76,11 +76,21 @@ fn subscriptions_leave_room_for_packets() {
 #[test]
 fn p12_many_brokers_of_one_account_leave_memory_to_another() {
     let holders = |broker: BrokerId| Holder::namespace(AccountId(broker.0 / 100), NamespaceId(broker.0)).broker(broker);
-    let budgets = Budgets::shared_by(Box::new(holders), 0, 100 * MIB);
+    let budgets = Budgets::shared_by(Arc::new(holders), 0, 100 * MIB, 0);
     let take = |broker, bytes| {
         let mut hold = budgets.of(Payer::Broker(BrokerId(broker))).hold();
         hold.resize(bytes).ok().map(|()| hold)
     };
     let greedy: Vec<_> = (0..100).filter_map(|broker| take(broker, MIB)).collect();
     assert!(greedy.len() <= 75 && take(100, 10 * MIB).is_some());
+}
+
+#[test]
+fn p12_a_broker_that_fills_the_shards_is_named_and_leaves_room_for_another() {
+    let budgets = Budgets::shared_by(Arc::new(|broker| Holder::NODE.broker(broker)), MIB, MIB, 80 * MIB);
+    assert!(budgets.has_room_to_store(BrokerId(1), 70 * MIB));
+    budgets.book_stored(BrokerId(1), 0, 70 * MIB);
+    assert!(!budgets.has_room_to_store(BrokerId(1), 1) && budgets.has_room_to_store(BrokerId(2), 8 * MIB));
+    let fills = budgets.fills().map(|fill| (fill.is_exhausted, fill.largest));
+    assert_eq!(fills, [(false, None), (false, None), (true, Some((BrokerId(1), 70 * MIB)))]);
 }

@@ -10,6 +10,8 @@ use std::task::{Context, Poll};
 
 use futures_util::task::AtomicWaker;
 
+use super::Fill;
+
 /// Connections that hold more than this are closed first, bytes. It is more than TLS, WebSocket and a usual CONNECT take.
 const LARGE_BYTES: usize = 64 << 10;
 
@@ -55,6 +57,17 @@ impl Unauthenticated {
 
     pub fn total(&self) -> usize {
         self.total + self.closing_bytes
+    }
+
+    pub fn fill(&self) -> Fill {
+        let used = self.total();
+        Fill {
+            part: "unauthenticated",
+            used,
+            most: self.most,
+            largest: None,
+            is_exhausted: used + LARGE_BYTES > self.most,
+        }
     }
 
     /// Enters a connection that holds nothing yet. Returns its number.

@@ -35,6 +35,10 @@ impl MemoryBudget for WorkerBudget {
     fn has_room(&self, broker: BrokerId, more: usize) -> bool {
         self.budgets.has_room(broker, more)
     }
+
+    fn has_room_to_store(&self, broker: BrokerId, more: usize) -> bool {
+        self.budgets.has_room_to_store(broker, more)
+    }
 }
 
 impl Drop for WorkerBudget {

@@ -12,7 +12,7 @@ use rookery_shard::{Addressed, QueuedMessage, Receivers};
 
 use super::clients::Client;
 use super::routes::Waiter;
-use super::tenants::is_shared;
+use super::tenants::{is_shared, of_borrowers};
 use super::{ConnKey, Core, DropReason, Dropped, Effect};
 use crate::mqtt::codec::{QoS, ReasonCode};
 use crate::mqtt::session::{Debt, Dequeued, Ending, Lender, LoanOrder, Message, Settings};
@@ -36,6 +36,15 @@ fn sources(settings: &Settings, filter: &Arc<str>) -> Vec<(Arc<str>, Option<Repl
     }
 }
 
+/// The number of shared queues or partitions from which a subscription borrows.
+pub(super) fn borrowers_for(settings: &Settings, filter: &str) -> usize {
+    settings.queue_for(filter).map_or(is_shared(filter).into(), |(queue, _)| queue.partitions as usize)
+}
+
+fn memory_of_borrowers(client: &Client) -> usize {
+    of_borrowers(client.session().lenders().len())
+}
+
 fn orders(nonce: Nonce, all: Vec<LoanOrder>) -> impl Iterator<Item = Effect> {
     all.into_iter().map(move |(shard, number, order)| Effect::Borrow {
         shard,
@@ -57,6 +66,7 @@ impl Core {
         if borrows == options.map(|_| session.is_some()) {
             return;
         }
+        let before = memory_of_borrowers(client);
         let mut all = client.session_mut().end_borrowing(filter, true);
         let (broker, count, session) = (client.broker(), sources.len(), session.map(|it| (it, client.epoch())));
         for (share, replay) in sources.into_iter().filter(|_| options.is_some()) {
@@ -68,6 +78,7 @@ impl Core {
             let terms = BorrowTerms { broker, share, client: name_hash(client.id()), session, replay };
             all.push((shard, number, BorrowOrder::Open { terms, credit }));
         }
+        self.tenants.book(broker, before, memory_of_borrowers(client));
         out.extend(orders(client.nonce(), all));
     }
 
@@ -82,6 +93,7 @@ impl Core {
     /// The client's connection has ended.
     pub(super) fn end_borrowing(&mut self, client: &mut Client, out: &mut Vec<Effect>) {
         self.count_dropped(client.tenant(), DropReason::ShareUnfinished, client.session().unfinished_loans());
+        self.tenants.book(client.broker(), memory_of_borrowers(client), 0);
         for filter in Vec::from_iter(client.session().lenders().map(|lender| lender.filter.clone())) {
             out.extend(orders(client.nonce(), client.session_mut().end_borrowing(&filter, false)));
         }

@@ -3,6 +3,7 @@
 
 use rookery_base::clock::Moment;
 use rookery_base::ids::{Epoch, Nonce};
+use rookery_shard::footprint;
 use rookery_shard::worker_api::{ClaimEvent, ClaimRefusal, ClaimRequest, ClaimWill, Leave, QueueState, SessionGrant};
 
 use super::clients::{Client, Clients, Credentials, Durable};
@@ -24,6 +25,10 @@ const SHARD_FULL: Ending =
     Ending::with(ReasonCode::QUOTA_EXCEEDED, "the broker has reached its limit of stored subscriptions");
 const NO_MEMORY: Ending =
     Ending::with(ReasonCode::QUOTA_EXCEEDED, "the broker has no memory for another session or will on this node");
+const NO_SESSION_MEMORY: Ending = Ending::with(
+    ReasonCode::QUOTA_EXCEEDED,
+    "the broker's sessions have used up their share of this node's limits.session_mib",
+);
 const WILL_DROPPED: Ending = Ending::with(
     ReasonCode::NOT_AUTHORIZED,
     "the topic of the will is forbidden, so the client is served without a will",
@@ -197,6 +202,8 @@ impl Core {
             Some(CUT_OFF)
         } else if !self.tenants.may_keep(admitted.broker, more) {
             Some(NO_MEMORY)
+        } else if !self.may_store_session(admitted, grant, will_bytes) {
+            Some(NO_SESSION_MEMORY)
         } else if !self.tenants.take_connection(admitted.broker, admitted.settings.connections) {
             Some(Ending::with(
                 ReasonCode::QUOTA_EXCEEDED,
@@ -227,6 +234,14 @@ impl Core {
             self.activate(key, &connect, client, false, out);
         }
         true
+    }
+
+    /// Whether the shards have room for what the connection may leave there: a new session, or a large will.
+    fn may_store_session(&self, admitted: &Admitted, grant: Option<SessionGrant>, will_bytes: usize) -> bool {
+        let Some(grant) = grant else { return true };
+        let session = if grant.present { 0 } else { footprint::of_session(&admitted.client) };
+        let will = if of_will(will_bytes) == 0 { 0 } else { footprint::of_will(will_bytes) };
+        session + will == 0 || self.tenants.may_store(admitted.broker, session + will)
     }
 
     fn claim_refused(&mut self, nonce: Nonce, why: ClaimRefusal, out: &mut Vec<Effect>) {

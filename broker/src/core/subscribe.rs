@@ -13,6 +13,7 @@ use rookery_base::mutants::Mutant;
 use rookery_base::topics::{name_hash, validate_filter};
 use rookery_shard::worker_api::Need;
 
+use super::borrow::borrowers_for;
 use super::clients::{Answer, Client};
 use super::keys::TenantIndex;
 use super::read::Fault;
@@ -139,7 +140,9 @@ impl Core {
                 };
                 return Err(Ending::with(uncounted, what));
             }
-            if let Err((limit, what)) = self.tenants.check_room(client.tenant(), &wanted.filter) {
+            let borrowers = borrowers_for(client.settings(), &wanted.filter);
+            let is_stored = client.durable().is_some();
+            if let Err((limit, what)) = self.tenants.check_room(client.tenant(), &wanted.filter, borrowers, is_stored) {
                 *self.stats.subscriptions_refused.entry(limit).or_default() += 1;
                 return Err(Ending::with(ReasonCode::QUOTA_EXCEEDED, what));
             }

@@ -327,6 +327,7 @@ impl ShardState {
             Session { id, subscriptions: Default::default(), home: None, kept_for: None, ends: None, owner: None };
         self.sessions.insert(key.clone(), Box::new(session));
         self.recount(key.broker, |tally| tally.sessions += 1);
+        self.count_memory(key.broker, crate::footprint::of_session(&key.client), 0);
         self.keep(&key, Some(Keep { expiry: Some(expiry), home: Some(home) }));
     }
 

@@ -11,6 +11,7 @@
 mod backup;
 mod claims;
 mod command;
+pub mod footprint;
 pub mod lending;
 mod machine;
 mod migrate;

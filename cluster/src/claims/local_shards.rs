@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use rookery_base::ids::{Epoch, GroupId};
+use rookery_base::ids::{BrokerId, Epoch, GroupId};
 use rookery_shard::ShardView;
+use rookery_shard::footprint::Footprint;
 use rookery_storage::messages::MessageStore;
 use tokio::sync::Notify;
 
@@ -21,19 +22,50 @@ struct Shared {
     views: Mutex<ShardViews>,
     updated: Notify,
     sources: Sources,
+    on_memory: Option<OnMemory>,
+}
+
+/// Is told a broker's bytes in a replica, before and after a change. Must not block.
+type OnMemory = Arc<dyn Fn(BrokerId, usize, usize) + Send + Sync>;
+
+/// Reports the memory of one replica, until the replica is dropped.
+struct MemoryReporter {
+    footprint: Footprint,
+    on_memory: Option<OnMemory>,
+}
+
+impl MemoryReporter {
+    fn update(&mut self, view: &ShardView) {
+        if let Some(on_memory) = &self.on_memory {
+            self.footprint.update(view, &**on_memory);
+        }
+    }
+}
+
+impl Drop for MemoryReporter {
+    fn drop(&mut self) {
+        self.update(&ShardView::default());
+    }
 }
 
 impl LocalShards {
+    /// An empty set. `on_memory` is told a broker's bytes in a replica, before and after each change. It must not block.
+    pub fn new(on_memory: impl Fn(BrokerId, usize, usize) + Send + Sync + 'static) -> Self {
+        Self(Arc::new(Shared { on_memory: Some(Arc::new(on_memory)), ..Shared::default() }))
+    }
+
     /// An empty set for the shards of another cell. Both have the same [`LocalShards::sources`].
     pub fn sibling(&self) -> Self {
-        Self(Arc::new(Shared { sources: self.sources(), ..Shared::default() }))
+        Self(Arc::new(Shared { sources: self.sources(), on_memory: self.0.on_memory.clone(), ..Shared::default() }))
     }
 
     /// Creates an empty replica of `group`, to be run by Raft. See [`Sources::add`] for `seed`.
     pub fn new_replica(&self, group: GroupId, messages: Arc<MessageStore>, seed: u64) -> Replica {
         // The sources keep the replica, so it must not keep them.
         let shared = Arc::downgrade(&self.0);
+        let mut memory = MemoryReporter { footprint: Footprint::default(), on_memory: self.0.on_memory.clone() };
         let on_applied = move |view, effects| {
+            memory.update(&view);
             if let Some(shared) = shared.upgrade()
                 && shared.views.lock().applied(group, view, effects)
             {

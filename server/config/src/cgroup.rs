@@ -2,35 +2,14 @@
 
 use std::path::Path;
 
-use super::Config;
-
 /// Where the hierarchies are mounted.
 const ROOT: &str = "/sys/fs/cgroup";
 /// Version 1 shows "no limit" as a number above this.
 const UNLIMITED: u64 = 1 << 60;
 
-/// `config` with defaults that fit into the memory limit, if there is one.
-pub fn fit(mut config: Config) -> Config {
-    if let Some(memory) = memory_limit(|path| std::fs::read_to_string(path).ok()) {
-        config.limits = config.limits.within(usize::try_from(memory).unwrap_or(usize::MAX));
-        let limits = &config.limits;
-        tracing::info!(
-            memory_mib = memory >> 20,
-            connections = limits.connections,
-            buffer_mib = limits.buffers >> 20,
-            client_mib = limits.clients >> 20,
-            unauthenticated_mib = limits.unauthenticated >> 20,
-            retained_mib = limits.retained >> 20,
-            transfer_mib = limits.transfers >> 20,
-            "the cgroup has a memory limit; limits that are not set are taken from it"
-        );
-    }
-    config
-}
-
 /// The lowest limit of the cgroup and of those above it, bytes. In a container the root of the hierarchy may be the
 /// cgroup itself, so files that do not exist are skipped.
-fn memory_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+pub(super) fn memory_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let own = read(Path::new("/proc/self/cgroup"))?;
     let limits = own.lines().filter_map(|line| {
         let (controllers, path) = line.split_once(':')?.1.split_once(':')?;

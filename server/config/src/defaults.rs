@@ -234,12 +234,20 @@ pub const FIELDS: &[Field] = &[
               `/readyz` (readiness: the node can serve clients). Everybody who can reach this address can read them.",
     },
     Field {
+        key: "limits.memory_mib",
+        kind: Kind::Integer { min: 0, max: 1 << 24, unit: "MiB" },
+        default: "0",
+        doc: "The memory of this node, from which the defaults of the other limits follow. From 256 MiB on, they add up \
+              to less than this. 0: the cgroup's limit or the machine's memory, whichever is less. Set it if the node \
+              shares its machine with other programs.",
+    },
+    Field {
         key: "limits.connections",
         kind: Kind::Integer { min: 1, max: 10_000_000, unit: "connections" },
         default: "100000",
         doc: "Maximum number of client connections to this node. More are closed at once and counted. Each needs a \
               file descriptor, and the node needs some for itself, so raise the process's limit (`LimitNOFILE`) too. \
-              In a cgroup with a memory limit, the default is at most one connection for each 16 KiB of it.",
+              The default is at most one connection for each 16 KiB of `limits.memory_mib`.",
     },
     Field {
         key: "limits.connections_per_address",
@@ -256,17 +264,26 @@ pub const FIELDS: &[Field] = &[
         default: "2048",
         doc: "Memory for messages that wait on this node for slow clients and for other nodes, of all brokers \
               together. One broker may use as much as it leaves free for the others. Above that, its messages are \
-              dropped for clients that already have some waiting, and counted as `node_memory`. In a cgroup with a \
-              memory limit, the default is at most a quarter of it.",
+              dropped for clients that already have some waiting, and counted as `node_memory`. \
+              The default is at most an eighth of `limits.memory_mib`.",
     },
     Field {
         key: "limits.client_mib",
         kind: Kind::Integer { min: 16, max: 1 << 24, unit: "MiB" },
         default: "4096",
-        doc: "Memory for subscriptions, sessions, wills, unfinished packets and requests, and the buffers of \
+        doc: "Memory for subscriptions, connected sessions, wills, unfinished packets and requests, and the buffers of \
               connections, of all brokers together. A broker that is alone may use half of it. Above its share, its \
-              new subscriptions and sessions are refused, and connections that need more are closed. In a cgroup \
-              with a memory limit, the default is at most a quarter of it.",
+              new subscriptions and sessions are refused, and connections that need more are closed. \
+              The default is at most an eighth of `limits.memory_mib`.",
+    },
+    Field {
+        key: "limits.session_mib",
+        kind: Kind::Integer { min: 16, max: 1 << 24, unit: "MiB" },
+        default: "1048576",
+        doc: "Memory for the persistent sessions in this node's shards, connected or not, with their filters and \
+              delayed wills. A broker that is alone may use 7/8 of it. Above its share, its new sessions and their new \
+              subscriptions are refused. A replica keeps what any node has accepted, so give all nodes the same value. \
+              The default is at most 7/32 of `limits.memory_mib`, and at most twice `limits.client_mib` if that is set.",
     },
     Field {
         key: "limits.unauthenticated_mib",
@@ -274,7 +291,8 @@ pub const FIELDS: &[Field] = &[
         default: "256",
         doc: "Memory for connections that have not authenticated yet, at all listeners and at the ports of the \
               administration API together. When it is used up, large connections are closed first, and then the \
-              oldest. In a cgroup with a memory limit, the default is at most an eighth of it.",
+              oldest. \
+              The default is at most 1/32 of `limits.memory_mib`.",
     },
     Field {
         key: "limits.retained_mib",
@@ -283,7 +301,8 @@ pub const FIELDS: &[Field] = &[
         doc: "Memory for the index of the retained messages of all brokers. The messages may take up to 16 times as \
               much on disk. A namespace that is alone may use half of each. Above \
               its share, this node refuses its new retained messages. Every node keeps what any node has accepted, so \
-              give all nodes the same value. In a cgroup with a memory limit, the default is at most a quarter of it.",
+              give all nodes the same value. \
+              The default is at most 3/32 of `limits.memory_mib`.",
     },
     Field {
         key: "limits.transfer_mib",
@@ -291,8 +310,8 @@ pub const FIELDS: &[Field] = &[
         default: "512",
         doc: "Maximum memory for each of four kinds of transfers: bodies that ingests receive, objects that they \
               upload, bodies of push subscriptions, and responses of webhooks and event handlers. The last two never \
-              take more than 128 MiB. Ingests convert one segment at a time for each 128 MiB, and at least one. In a \
-              cgroup with a memory limit, the default is at most a sixteenth of it.",
+              take more than 128 MiB. Ingests convert one segment at a time for each 128 MiB, and at least one. \
+              The default is at most a sixteenth of `limits.memory_mib`.",
     },
     Field {
         key: "limits.sys_interval",

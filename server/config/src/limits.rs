@@ -2,20 +2,25 @@
 
 use std::time::Duration;
 
+use rookery_base::limits::RECENT_MESSAGE_BYTES;
+
 use super::error::ConfigError;
 use super::values::Values;
 
 /// The settings whose defaults depend on the memory of the process.
-const FROM_MEMORY: [&str; 6] = [
+const FROM_MEMORY: [&str; 7] = [
     "limits.connections",
     "limits.buffer_mib",
     "limits.client_mib",
+    "limits.session_mib",
     "limits.unauthenticated_mib",
     "limits.retained_mib",
     "limits.transfer_mib",
 ];
-/// What a connection takes with its task, its session and TLS, bytes.
-const CONNECTION_BYTES: usize = 16 << 10;
+/// The memory besides that for transfers has so many parts. The parts that no limit gets are for the program and its caches.
+const PARTS: usize = 60;
+/// What an idle connection over TCP takes, bytes.
+const CONNECTION_BYTES: usize = 3 << 10;
 /// The least budget, bytes.
 const LEAST_BYTES: usize = 16 << 20;
 /// The least for transfers, bytes. With it, two tenants can each get the largest answer of a hook.
@@ -24,6 +29,8 @@ const LEAST_TRANSFER_BYTES: usize = 64 << 20;
 /// Limits of the whole node, which depend on the size of the machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LimitsConfig {
+    /// `limits.memory_mib`, in bytes; `None`: that of the cgroup or the machine.
+    pub memory: Option<usize>,
     /// `limits.connections`.
     pub connections: usize,
     /// `limits.connections_per_address`.
@@ -32,6 +39,10 @@ pub struct LimitsConfig {
     pub buffers: usize,
     /// `limits.client_mib`, in bytes.
     pub clients: usize,
+    /// `limits.session_mib`, in bytes.
+    pub sessions: usize,
+    /// Bytes of queued messages beyond which shards write files. At twice as many, they wait for the disk.
+    pub recent: usize,
     /// `limits.unauthenticated_mib`, in bytes.
     pub unauthenticated: usize,
     /// `limits.retained_mib`, in bytes.
@@ -47,7 +58,11 @@ pub struct LimitsConfig {
 impl LimitsConfig {
     pub(super) fn from_values(values: &Values) -> Result<Self, ConfigError> {
         let bytes = |key| values.integer(key).map(|mib| usize::try_from(mib << 20).unwrap_or(usize::MAX));
+        let clients = bytes("limits.client_mib")?;
+        // Whoever has sized a node by `client_mib` alone means its sessions too.
+        let follows_clients = values.is_default("limits.session_mib") && !values.is_default("limits.client_mib");
         Ok(Self {
+            memory: Some(bytes("limits.memory_mib")?).filter(|bytes| *bytes > 0),
             connections: values.integer("limits.connections")? as usize,
             connections_per_address: values.integer("limits.connections_per_address")? as usize,
             sys_interval: match values.integer("limits.sys_interval")? {
@@ -55,7 +70,9 @@ impl LimitsConfig {
                 seconds => Some(Duration::from_secs(seconds)),
             },
             buffers: bytes("limits.buffer_mib")?,
-            clients: bytes("limits.client_mib")?,
+            clients,
+            sessions: if follows_clients { clients.saturating_mul(2) } else { bytes("limits.session_mib")? },
+            recent: RECENT_MESSAGE_BYTES,
             unauthenticated: bytes("limits.unauthenticated_mib")?,
             retained: bytes("limits.retained_mib")?,
             transfers: bytes("limits.transfer_mib")?,
@@ -66,14 +83,18 @@ impl LimitsConfig {
     /// For a process that may take `memory` bytes. Lowers the limits that nobody has set.
     #[must_use]
     pub fn within(mut self, memory: usize) -> Self {
-        let part = |parts: usize| (memory / parts).max(LEAST_BYTES);
+        let transfers = (memory / 16).max(LEAST_TRANSFER_BYTES);
+        let part = memory.saturating_sub(transfers) / PARTS;
+        let parts = |count: usize| (count * part).max(LEAST_BYTES);
+        self.recent = self.recent.min(parts(4) / 2);
         let limits = [
-            (&mut self.connections, (memory / CONNECTION_BYTES).max(1)),
-            (&mut self.buffers, part(4)),
-            (&mut self.clients, part(4)),
-            (&mut self.unauthenticated, part(8)),
-            (&mut self.retained, part(4)),
-            (&mut self.transfers, part(16).max(LEAST_TRANSFER_BYTES)),
+            (&mut self.connections, parts(12) / CONNECTION_BYTES),
+            (&mut self.buffers, parts(8)),
+            (&mut self.clients, parts(8)),
+            (&mut self.sessions, parts(14)),
+            (&mut self.unauthenticated, parts(2)),
+            (&mut self.retained, parts(6)),
+            (&mut self.transfers, transfers),
         ];
         for ((limit, lower), unset) in limits.into_iter().zip(self.unset) {
             if unset {
@@ -81,6 +102,12 @@ impl LimitsConfig {
             }
         }
         self
+    }
+
+    /// The sum of all limits, in bytes.
+    pub fn total(&self) -> usize {
+        let budgets = [self.buffers, self.clients, self.sessions, self.unauthenticated, self.retained, self.transfers];
+        budgets.into_iter().fold(self.connections * CONNECTION_BYTES + 2 * self.recent, usize::saturating_add)
     }
 }
 
@@ -98,8 +125,27 @@ mod tests {
             let bytes = [limits.buffers, limits.clients, limits.unauthenticated, limits.retained, limits.transfers];
             (limits.connections, bytes.map(|bytes| bytes / MIB))
         };
-        assert_eq!(within(&[], 1024 * MIB), (65_536, [256, 256, 128, 256, 64]));
+        assert_eq!(within(&[], 1024 * MIB), (65_536, [128, 128, 32, 96, 64]));
         assert_eq!(within(&[], usize::MAX), (100_000, [2048, 4096, 256, 2048, 512]));
-        assert_eq!(within(&[("ROOKERY_LIMITS_BUFFER_MIB", "2048")], 64 * MIB), (4096, [2048, 16, 16, 16, 64]));
+        assert_eq!(within(&[("ROOKERY_LIMITS_BUFFER_MIB", "2048")], 64 * MIB), (5461, [2048, 16, 16, 16, 64]));
+    }
+
+    #[test]
+    fn the_defaults_add_up_to_less_than_the_memory() {
+        let defaults = Config::load(None, [], &Flags::default()).unwrap().limits;
+        for memory in (256..100_000).step_by(64).map(|mib| mib * MIB) {
+            assert!(defaults.within(memory).total() < memory, "{} MiB", memory / MIB);
+        }
+    }
+
+    #[test]
+    fn the_memory_for_sessions_follows_that_for_clients_unless_it_is_set() {
+        let sessions = |set: &[(&str, &str)]| {
+            let set = set.iter().map(|(name, value)| (format!("ROOKERY_LIMITS_{name}_MIB").into(), value.into()));
+            crate::fit_memory(Config::load(None, set, &Flags::default()).unwrap()).limits.sessions / MIB
+        };
+        assert_eq!(sessions(&[("MEMORY", "1024")]), 224);
+        assert_eq!(sessions(&[("MEMORY", "1024"), ("CLIENT", "50")]), 100);
+        assert_eq!(sessions(&[("MEMORY", "1024"), ("CLIENT", "50"), ("SESSION", "500")]), 500);
     }
 }

@@ -11,8 +11,10 @@ const COPIES: usize = 3;
 const ENTRY_BYTES: usize = 64;
 /// What the index takes for each `+` before the last level, bytes.
 const WILDCARD_BYTES: usize = 32;
-/// Memory of a persistent session in the worker and the shard together, without the client ID, bytes.
-const SESSION_BYTES: usize = 1 << 10;
+/// Memory of a persistent session in the worker, without the client ID, bytes.
+const SESSION_BYTES: usize = 512;
+/// What a consumer takes for each shared queue or partition, in its worker, its link and the shard's leader, bytes.
+const BORROWER_BYTES: usize = 1 << 10;
 /// So much of a will is covered by the limit of connections, bytes.
 const FREE_WILL_BYTES: usize = 1 << 10;
 
@@ -22,6 +24,8 @@ pub trait MemoryBudget: Send + Sync + std::fmt::Debug {
     fn book(&self, broker: BrokerId, before: usize, now: usize);
     /// Whether the broker may keep `more` bytes.
     fn has_room(&self, broker: BrokerId, more: usize) -> bool;
+    /// Whether the node's replicas of shards have room for `more` bytes of the broker.
+    fn has_room_to_store(&self, broker: BrokerId, more: usize) -> bool;
 }
 
 /// The memory for a client's subscription of `filter`.
@@ -32,6 +36,11 @@ pub(super) fn of_subscription(filter: &str) -> usize {
 /// The memory for a session that outlives its connection.
 pub fn of_session(client: &str) -> usize {
     SESSION_BYTES + COPIES * client.len()
+}
+
+/// The memory for a subscription that borrows from so many shared queues or partitions.
+pub fn of_borrowers(count: usize) -> usize {
+    count * BORROWER_BYTES
 }
 
 /// The memory for a will of this size.

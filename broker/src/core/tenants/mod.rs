@@ -19,12 +19,13 @@ use std::sync::Arc;
 
 use rookery_base::ids::BrokerId;
 use rookery_base::topics::ShareStrategy;
+use rookery_shard::footprint;
 use slab::Slab;
 
 pub use self::account::{MemoryLimit, Usage};
 pub use self::counts::{Counts, Figures};
 pub use self::groups::{GroupId, Member};
-pub use self::kept_bytes::{MemoryBudget, of_session, of_will};
+pub use self::kept_bytes::{MemoryBudget, of_borrowers, of_session, of_will};
 pub use self::matches::{Matches, Receiver};
 pub use self::options::Options;
 pub use self::quota::{Limited, Quota, Tally};
@@ -288,12 +289,26 @@ impl Tenants {
         self.budget = Some(budget);
     }
 
-    /// Checks that the tenant has room for a new subscription of `filter`.
+    /// Checks that the tenant has room for a new subscription of `filter`, with so many `borrowers`. `is_stored`: it
+    /// belongs to a persistent session.
     ///
     /// # Errors
     /// The label of the counter for the limit that it has reached, and the same for people.
-    pub fn check_room(&mut self, tenant: TenantIndex, filter: &str) -> Result<(), (&'static str, &'static str)> {
-        if !self.may_keep(self.table[tenant].broker(), kept_bytes::of_subscription(filter)) {
+    pub fn check_room(
+        &mut self,
+        tenant: TenantIndex,
+        filter: &str,
+        borrowers: usize,
+        is_stored: bool,
+    ) -> Result<(), (&'static str, &'static str)> {
+        let broker = self.table[tenant].broker();
+        if is_stored && !self.may_store(broker, footprint::of_filter(filter)) {
+            return Err((
+                "session_memory",
+                "the broker's sessions have used up their share of this node's limits.session_mib",
+            ));
+        }
+        if !self.may_keep(broker, kept_bytes::of_subscription(filter) + of_borrowers(borrowers)) {
             return Err(("memory", "the broker has used up its memory on this node"));
         }
         if self.table[tenant].takes_shape(filter) {
@@ -310,6 +325,11 @@ impl Tenants {
             self.table[tenant].book_kept(Some(budget));
         }
         budget.has_room(broker, more)
+    }
+
+    /// Whether the broker's share of the memory for shards has room for `more` bytes.
+    pub fn may_store(&self, broker: BrokerId, more: usize) -> bool {
+        self.budget.as_deref().is_none_or(|budget| budget.has_room_to_store(broker, more))
     }
 
     /// Something else that the broker keeps on this worker has changed from `before` to `now` bytes.

@@ -1,5 +1,7 @@
 //! What a broker's clients can make a worker hold and do (P12).
 
+use rookery_shard::footprint::Footprint;
+
 use super::*;
 use crate::budgets::Budgets;
 use crate::mqtt::codec::Will;
@@ -93,7 +95,7 @@ fn connack(w: &mut World, conn: ConnKey) -> ReasonCode {
 
 #[test]
 fn a_broker_without_memory_gets_no_new_sessions_but_resumes_its_own() {
-    let (mut w, _) = world_that_keeps(10_500);
+    let (mut w, _) = world_that_keeps(5_300);
     let (away, _) = sessions::first(&mut w);
     w.run(Input::Closed { conn: away });
     w.step(Input::Tick);
@@ -165,4 +167,59 @@ fn a_client_is_not_kept_out_by_its_own_earlier_will() {
             assert_eq!(budgets.stats().clients > 30_000, !leaves);
         }
     }
+}
+
+/// Lets clients connect, subscribe and leave until one is refused, with 700 kB for their sessions. Returns how many were served.
+fn visit_until_refused(w: &mut World, connect: impl Fn(&str) -> Connect, filter: &str) -> Option<usize> {
+    let holders = Arc::new(|broker| rookery_base::quota::Holder::NODE.broker(broker));
+    let budgets = Budgets::shared_by(holders, 0, usize::MAX, 800_000);
+    w.core.share_budget(budgets.clone());
+    let mut footprint = Footprint::default();
+    (0..2000).position(|n| {
+        footprint.update(&w.shard.state().view(), |broker, before, now| budgets.book_stored(broker, before, now));
+        let client = format!("c{n:04}");
+        let (conn, _) = w.connecting_as(World::admitted(&client), connect(&client));
+        if connack(w, conn) == ReasonCode::QUOTA_EXCEEDED {
+            assert_eq!(sessions::in_shard(w, &client), None);
+            return true;
+        }
+        let effects = w.subscribe(conn, filter, QoS::AtLeastOnce);
+        w.perform(effects);
+        let [Packet::Suback(answer)] = &w.sent(conn, Version::V5)[..] else { panic!("no suback") };
+        w.run(Input::Closed { conn });
+        answer.reasons == [ReasonCode::QUOTA_EXCEEDED]
+    })
+}
+
+#[test]
+fn offline_sessions_and_their_filters_count_and_can_always_resume() {
+    for (filter, served) in [("f".repeat(10_000), 33), ("f".to_owned(), 935)] {
+        let mut w = World::new();
+        let (away, _) = sessions::first(&mut w);
+        w.run(Input::Closed { conn: away });
+        let connect = |client: &str| Connect { client_id: client.into(), ..sessions::durable(false) };
+        assert_eq!(visit_until_refused(&mut w, connect, &filter), Some(served));
+        sessions::resume(&mut w);
+        let (conn, _) = w.connect(Version::V5, "without a session");
+        assert_eq!(suback(&mut w, conn, &filter), ReasonCode::SUCCESS);
+    }
+}
+
+#[test]
+fn delayed_wills_count_until_their_sessions_end() {
+    let mut w = World::new();
+    assert_eq!(visit_until_refused(&mut w, |client| with_large_will(client, 600), "f"), Some(11));
+    w.pass(Duration::from_secs(2000));
+    assert_eq!(w.shard.state().view().tallies.get(&B), None);
+}
+
+#[test]
+fn consumers_of_shared_queues_count_until_they_leave() {
+    let (mut w, budgets) = world_that_keeps(10_000);
+    let (conn, _) = w.connect(Version::V5, "c");
+    let refused = (0..100).find(|n| suback(&mut w, conn, &format!("$share/g/{n}")) == ReasonCode::QUOTA_EXCEEDED);
+    assert!(refused.is_some_and(|n| (5..10).contains(&n)), "{refused:?}");
+    w.run(Input::Closed { conn });
+    w.step(Input::Tick);
+    assert_eq!(budgets.stats().clients, 0);
 }

@@ -142,7 +142,7 @@ impl Session {
     }
 
     /// Those of all borrowers.
-    pub fn lenders(&self) -> impl Iterator<Item = &Lender> {
+    pub fn lenders(&self) -> impl ExactSizeIterator<Item = &Lender> {
         self.loans.borrowers.values().map(|it| &it.lender)
     }
 

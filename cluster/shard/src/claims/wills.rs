@@ -12,7 +12,7 @@ use rookery_storage::retained::Time;
 use serde::{Deserialize, Serialize};
 
 use crate::tick::Timer;
-use crate::{ClaimKey, Effect, ShardState};
+use crate::{ClaimKey, Effect, ShardState, footprint};
 
 /// A will, as CONNECT had it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,6 +30,12 @@ pub(crate) struct DueWill {
     /// Shard time at which it is due.
     pub(crate) at: u64,
     pub(crate) message: Bytes,
+}
+
+impl DueWill {
+    pub(crate) fn memory(&self) -> usize {
+        footprint::of_will(self.message.len())
+    }
 }
 
 impl ShardState {
@@ -79,10 +85,9 @@ impl ShardState {
     pub(crate) fn will_published(&mut self, key: ClaimKey, epoch: Epoch, out: &mut Vec<Effect>) {
         let name = (key, epoch);
         self.will_times.remove(&name);
-        if self.firing.remove(&name).is_none() {
-            return;
-        }
+        let Some(message) = self.firing.remove(&name) else { return };
         let (key, epoch) = name;
+        self.count_memory(key.broker, 0, footprint::of_will(message.len()));
         self.recount(key.broker, |tally| tally.wills -= 1);
         let Some(held) = self.records.get(&key).map(|record| record.held) else { return };
         if self.level >= Level::ORDERED_WILLS && epoch < held.epoch && !self.waits_for_wills(&key, held.epoch) {
@@ -110,6 +115,7 @@ impl ShardState {
         self.take_due(key);
         self.due.insert((will.at, key.clone()));
         self.set_timer(will.at, Timer::Will(key.clone()));
+        self.count_memory(key.broker, will.memory(), 0);
         self.due_wills.insert(key.clone(), will);
         self.recount(key.broker, |tally| tally.wills += 1);
     }
@@ -120,12 +126,15 @@ impl ShardState {
         self.due.remove(&(will.at, key.clone()));
         self.unstarted.remove(&(will.at, Timer::Will(key.clone())));
         self.recount(key.broker, |tally| tally.wills -= 1);
+        self.count_memory(key.broker, 0, will.memory());
         Some(will)
     }
 
     fn fire(&mut self, key: &ClaimKey, epoch: Epoch, message: Bytes) {
-        if self.firing.insert((key.clone(), epoch), message).is_none() {
-            self.recount(key.broker, |tally| tally.wills += 1);
+        self.count_memory(key.broker, footprint::of_will(message.len()), 0);
+        match self.firing.insert((key.clone(), epoch), message) {
+            Some(replaced) => self.count_memory(key.broker, 0, footprint::of_will(replaced.len())),
+            None => self.recount(key.broker, |tally| tally.wills += 1),
         }
     }
 }

@@ -1,6 +1,7 @@
 //! What a broker may have in a shard, and what it has. The limits are settings of the tenant, which the shard does not
 //! know: the proposer reads them from the metadata and sends them with the command.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rookery_base::ids::BrokerId;
@@ -11,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::durable::Session;
 use crate::state::Claim;
-use crate::{ClaimKey, Numbered, Outcome, ShardState};
+use crate::{ClaimKey, Numbered, Outcome, ShardState, footprint};
 
 /// Bytes that a filter counts besides its text.
 const FILTER_OVERHEAD: u64 = 32;
@@ -49,6 +50,8 @@ pub struct Tally {
     pub waiting: u32,
     /// Shared queues.
     pub shared: u32,
+    /// The [`footprint`] of its sessions, their filters, and the wills of ended connections.
+    pub memory: usize,
 }
 
 impl ShardLimits {
@@ -146,8 +149,31 @@ impl ShardState {
         }
     }
 
+    /// Adds `more` to the broker's [`Tally::memory`], and subtracts `less`.
+    pub(crate) fn count_memory(&mut self, broker: BrokerId, more: usize, less: usize) {
+        if more != less {
+            self.recount(broker, |tally| tally.memory = (tally.memory + more).saturating_sub(less));
+        }
+    }
+
+    fn count_all_memory(&mut self) {
+        let forestalled = self.attached.values().filter_map(|it| Some((&it.key, it.forestalled.as_ref()?)));
+        let delayed = self.due_wills.iter().chain(forestalled).map(|(key, will)| (key, &will.message));
+        let wills = delayed.chain(self.firing.iter().map(|((key, _), message)| (key, message)));
+        let wills = wills.map(|(key, message)| (key.broker, footprint::of_will(message.len())));
+        let sessions = self.sessions.iter().map(|(key, session)| (key.broker, session.memory(key)));
+        let mut sums = BTreeMap::<BrokerId, usize>::new();
+        for (broker, bytes) in wills.chain(sessions) {
+            *sums.entry(broker).or_default() += bytes;
+        }
+        for (broker, bytes) in sums {
+            self.count_memory(broker, bytes, 0);
+        }
+    }
+
     /// Counts everything from scratch.
     pub(crate) fn count_all(&mut self) {
+        self.count_all_memory();
         let waiting = self.records.iter().filter(|(_, record)| record.waiting.is_some()).map(|(key, _)| key.broker);
         let wills = self.due_wills.keys().chain(self.firing.keys().map(|(key, _)| key)).map(|key| key.broker);
         let sessions = self.sessions.iter().map(|(key, session)| (key.broker, session.filter_bytes()));

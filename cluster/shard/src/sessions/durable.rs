@@ -17,6 +17,7 @@ use crate::tick::Timer;
 use crate::worker_api::{Home, Keep, Leave, Owner, SessionGrant, Subscription};
 use crate::{
     ClaimKey, Claimant, EXPIRY_STEP, Outcome, Queue, RECALL_BYTES, Refusal, Resumption, ShardLimits, ShardState,
+    footprint,
 };
 
 /// Most bytes of filters that come with the answer to a claim. The answers to hundreds of claims share one message.
@@ -51,6 +52,12 @@ impl Session {
     /// Bytes of its filters, as they count against the broker's limit.
     pub(crate) fn filter_bytes(&self) -> u64 {
         self.subscriptions.keys().map(|filter| filter_bytes(filter)).sum()
+    }
+
+    /// Its [`footprint`] with its filters.
+    pub(crate) fn memory(&self, key: &ClaimKey) -> usize {
+        let filters: usize = self.subscriptions.keys().map(|filter| footprint::of_filter(filter)).sum();
+        footprint::of_session(&key.client) + filters
     }
 
     /// The subscriptions after `after`, as many as fit into an answer.
@@ -91,6 +98,7 @@ impl ShardState {
             let ends = session.ends.take();
             self.unschedule(key, ends);
             forestalled = self.cancel_will(key);
+            self.count_memory(key.broker, forestalled.as_ref().map_or(0, DueWill::memory), 0);
         } else if claim.session_expiry > 0 {
             let session = Session {
                 id: SessionId(epoch.0),
@@ -104,6 +112,7 @@ impl ShardState {
             self.add_queue(key, session.id);
             self.sessions.insert(key.clone(), Box::new(session));
             self.recount(key.broker, |tally| tally.sessions += 1);
+            self.count_memory(key.broker, footprint::of_session(&key.client), 0);
         }
         // If an earlier session's will still waits for its delay, that session is over, and the will is due.
         self.fire_due(key);
@@ -144,7 +153,7 @@ impl ShardState {
 
     /// Handles the session and the will of `by`, which no longer serves under `epoch`.
     pub(crate) fn detach(&mut self, key: &ClaimKey, by: Claimant, epoch: Epoch, leave: Option<Leave>) {
-        let Some(Attached { expiry, session, will, forestalled, .. }) = self.attached.remove(&by) else { return };
+        let Some(Attached { expiry, session, will, forestalled, .. }) = self.take_attached(by) else { return };
         let leave = leave.unwrap_or_else(|| self.lost(key, by.incarnation, expiry));
         if let (Some(Keep { expiry: None, .. }), false, Some(earlier)) = (leave.keep, leave.fire_will, forestalled) {
             self.put_due(key, earlier);
@@ -163,6 +172,12 @@ impl ShardState {
             let delay = if goes_on { u64::from(will.delay) * 1000 } else { 0 };
             self.schedule_will(key, epoch, will.message, delay);
         }
+    }
+
+    fn take_attached(&mut self, by: Claimant) -> Option<Attached> {
+        let attached = self.attached.remove(&by)?;
+        self.count_memory(attached.key.broker, 0, attached.forestalled.as_ref().map_or(0, DueWill::memory));
+        Some(attached)
     }
 
     /// What a claimant leaves when its node's incarnation ends: the same as a lost connection.
@@ -207,6 +222,7 @@ impl ShardState {
         let Some(session) = self.sessions.remove(key) else { return };
         self.end_note(NoteId::Session(session.id), Stage::Ended, false);
         self.names.remove(&session.id);
+        self.count_memory(key.broker, 0, session.memory(key));
         self.unschedule(key, session.ends);
         let bytes = session.filter_bytes();
         self.recount(key.broker, |tally| {
@@ -253,7 +269,7 @@ impl ShardState {
         for (by, key) in ended {
             match self.records.get(&key).map(|record| record.held) {
                 Some(held) if held.claim.by == by => self.detach(&key, by, held.epoch, None),
-                _ => drop(self.attached.remove(&by)),
+                _ => drop(self.take_attached(by)),
             }
         }
     }
@@ -294,6 +310,8 @@ impl ShardState {
             }
             let session = (key.broker, session.id);
             self.note_subscription(session, filter, (before, *options));
+            let memory = |options: Option<u64>| options.map_or(0, |_| footprint::of_filter(filter));
+            self.count_memory(key.broker, memory(*options), memory(before));
         }
         self.resize_filters(key, less, more);
     }

@@ -146,7 +146,8 @@ fn a_broker_has_so_many_bytes_of_filters_in_a_shard() {
     s.lose(b, 0);
     s.lose(a, 0);
     assert_eq!(s.state.sessions.len(), 0);
-    let wills = Tally { wills: 2, ..Tally::default() };
+    let memory = s.state.firing.values().map(|will| crate::footprint::of_will(will.len())).sum();
+    let wills = Tally { wills: 2, memory, ..Tally::default() };
     assert_eq!(s.state.view().tallies.get(&B), Some(&wills), "the wills are being published");
 }
 

@@ -17,6 +17,18 @@ pub fn budgets(budgets: &Budgets, page: &mut Page) {
         "Memory of subscriptions and connections, for each broker with 1 MiB or more.",
         stats.large.into_iter().map(|(broker, bytes)| ([("broker", broker.to_string())], bytes)),
     );
+    let fills = budgets.fills();
+    let [.., sessions] = &fills;
+    page.gauge(
+        "rookery_session_bytes",
+        "Memory of sessions, their filters and wills in this node's shards.",
+        sessions.used,
+    );
+    page.gauges(
+        "rookery_memory_budget_bytes",
+        "The size of a memory budget.",
+        fills.map(|fill| ([("budget", fill.part.to_owned())], fill.most)),
+    );
     let refused = [("unauthenticated", stats.evicted), ("client", stats.refused)];
     page.counters(
         "rookery_memory_refused_total",
@@ -27,7 +39,7 @@ pub fn budgets(budgets: &Budgets, page: &mut Page) {
 
 /// What the workers have refused or delayed because of a broker's filters or its memory.
 pub(super) fn filters(workers: &[(Stats, usize)], page: &mut Page) {
-    let refused = ["memory", "shapes"].map(|limit| {
+    let refused = ["memory", "session_memory", "shapes"].map(|limit| {
         let n: u64 = workers.iter().filter_map(|(stats, _)| stats.subscriptions_refused.get(limit)).sum();
         ([("reason", limit.to_owned())], n)
     });

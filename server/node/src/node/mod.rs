@@ -45,7 +45,7 @@ use rookery_broker::Accountant;
 use rookery_cluster::join::NodeFiles;
 use rookery_cluster::message_stores::MessageStores;
 use rookery_cluster::placement::driver::Placement;
-use rookery_config::{Config, fit_cgroup};
+use rookery_config::{Config, fit_memory};
 use rookery_metadata::{Metadata, Views};
 use rookery_net::pki::CaHash;
 use rookery_net::{SharedNet, TlsPeerChannels};
@@ -80,7 +80,7 @@ enum End {
 /// # Errors
 /// Why the node cannot serve.
 pub async fn serve(config: Config, net: SharedNet, stop: LocalBoxFuture<'_, ()>) -> Result<(), NodeError> {
-    serve_on(Arc::new(ThisMachine(net)), fit_cgroup(config), stop).await
+    serve_on(Arc::new(ThisMachine(net)), fit_memory(config), stop).await
 }
 
 /// As [`serve`], on any host. The futures are boxed, because otherwise each calling crate would compile the whole node.

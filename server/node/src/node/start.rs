@@ -13,6 +13,7 @@ use rookery_base::rng::{SharedRng, SystemRng};
 use rookery_base::threads::Threads;
 use rookery_broker::Accountant;
 use rookery_broker::budgets::Budgets;
+use rookery_cluster::claims::LocalShards;
 use rookery_cluster::control::{GrpcControl, NodeMetadata, SharedControl, SharedMeta};
 use rookery_cluster::join::{NodeFiles, keep_renewed};
 use rookery_cluster::leases::driver::Lease;
@@ -120,8 +121,10 @@ impl Node {
         tasks.spawn(follow::addresses(files.node, metadata.watch(), peers.clone(), groups.clone()));
         let of_host = host.clone();
         let adapt = Box::new(move |config| of_host.replica(config));
-        let messages = Arc::new(stores.messages(files.node, &metadata, peers.clone(), &clock));
-        let shards = Shards::new(files.node, &clock, &metadata, &groups, &views, (&stores, &messages), adapt);
+        let messages = Arc::new(stores.messages(files.node, &metadata, peers.clone(), &clock, config.limits.recent));
+        let budgets = budgets(config, &metadata);
+        let local = local_shards(budgets.clone());
+        let shards = Shards::new(files.node, &clock, &metadata, &groups, &views, (&stores, &messages, local), adapt);
         tasks.spawn(shards.clone().run());
         tasks.spawn(shards.clone().watch_disk());
         let links = links(files.node, &clock, &metadata, &peers, shards.clone());
@@ -131,7 +134,6 @@ impl Node {
         lease.watch_disk(Box::new(move || retained.disk_wait()));
         let sealer = sealing_key::find_sealer(config, &files).await?;
         let outbound = outbound(config)?;
-        let budgets = budgets(config, &metadata);
         let (domain, handshakes) = (config.node.domain.clone(), handshake_threads.handle());
         let admission =
             Admission::new(metadata.clone(), clock.clone(), domain, outbound.clone(), sealer.clone(), handshakes);
@@ -373,9 +375,14 @@ fn endpoint(config: &Config) -> BrokerEndpoint {
     }
 }
 
-/// The budgets for the memory of connections and subscriptions.
+/// The budgets for the memory of connections, subscriptions and sessions.
 fn budgets(config: &Config, metadata: &Metadata) -> Arc<Budgets> {
     let metadata = metadata.clone();
-    let holders = Box::new(move |broker| metadata.view().holder(broker));
-    Budgets::shared_by(holders, config.limits.unauthenticated, config.limits.clients)
+    let holders = Arc::new(move |broker| metadata.view().holder(broker));
+    Budgets::shared_by(holders, config.limits.unauthenticated, config.limits.clients, config.limits.sessions)
+}
+
+/// The set of this node's replicas, which book their sessions in `budgets`.
+fn local_shards(budgets: Arc<Budgets>) -> LocalShards {
+    LocalShards::new(move |broker, before, now| budgets.book_stored(broker, before, now))
 }

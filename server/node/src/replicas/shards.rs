@@ -63,7 +63,7 @@ impl Shards {
         metadata: &Metadata,
         groups: &Groups,
         views: &Views,
-        (stores, messages): (&Arc<Stores>, &Arc<MessageStores>),
+        (stores, messages, local): (&Arc<Stores>, &Arc<MessageStores>, LocalShards),
         adapt: Adapt,
     ) -> Arc<Self> {
         Arc::new(Self {
@@ -72,7 +72,7 @@ impl Shards {
             metadata: metadata.clone(),
             groups: groups.clone(),
             views: views.clone(),
-            local: LocalShards::default(),
+            local,
             of_homes: Mutex::default(),
             stores: stores.clone(),
             messages: messages.clone(),

@@ -7,7 +7,6 @@ use parking_lot::Mutex;
 use rookery_base::clock::SharedClock;
 use rookery_base::disk::{SharedDisk, SystemDisk};
 use rookery_base::ids::{CellId, NodeId};
-use rookery_base::limits::RECENT_MESSAGE_BYTES;
 use rookery_base::rng::SharedRng;
 use rookery_cluster::message_stores::{MessageStores, StoresConfig, Upkeep};
 use rookery_metadata::Metadata;
@@ -83,8 +82,15 @@ impl Stores {
         Ok(store)
     }
 
-    /// The stores of the queued messages of the node `own`. None is open yet.
-    pub fn messages(&self, own: NodeId, metadata: &Metadata, peers: SharedPeers, clock: &SharedClock) -> MessageStores {
+    /// The stores of the queued messages of the node `own`. None is open yet. Beyond `memory` bytes, they write files.
+    pub fn messages(
+        &self,
+        own: NodeId,
+        metadata: &Metadata,
+        peers: SharedPeers,
+        clock: &SharedClock,
+        memory: usize,
+    ) -> MessageStores {
         let metadata = metadata.clone();
         let other_replicas = move |group| {
             let mut replicas = metadata.view().replicas(group).to_vec();
@@ -94,7 +100,7 @@ impl Stores {
         MessageStores::new(StoresConfig {
             disk: self.disk.clone(),
             dir: self.queues.clone(),
-            memory: RECENT_MESSAGE_BYTES,
+            memory,
             peers,
             clock: clock.clone(),
             upkeep: Upkeep::default(),
