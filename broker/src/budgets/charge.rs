@@ -120,6 +120,12 @@ impl Charge {
         matches!(budget, Budget::Share(payer) if *held > FREE_BYTES && !self.0.budgets.shares.lock().has_room(*payer, 0))
     }
 
+    /// Whether the payer has room for `bytes` more, and then still has an eighth of its share for what cannot wait.
+    pub fn can_spare(&self, bytes: usize) -> bool {
+        let Budget::Share(payer) = self.0.state.lock().budget else { return false };
+        self.0.budgets.shares.lock().can_spare(payer, bytes)
+    }
+
     /// Counts bytes that were read before a credential. They count twice, because buffers grow by doubling.
     ///
     /// # Errors

@@ -71,6 +71,11 @@ impl Shares {
         self.has_room(payer, more + (self.of(payer).1 + more) / 3)
     }
 
+    /// See [`Charge::can_spare`](super::Charge::can_spare).
+    pub fn can_spare(&self, payer: Payer, more: usize) -> bool {
+        self.has_room(payer, more + self.of(payer).1 / 7)
+    }
+
     /// Whether `payer` may store `more` bytes in shards.
     pub fn has_room_to_store(&self, payer: Payer, more: usize) -> bool {
         let left_free = (self.ledger.must_leave(&self.of(payer).0) as usize + more) / STORED_PER_FREE;

@@ -8,15 +8,16 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf as _, BytesMut};
+use rookery_broker::budgets::{Charge, Hold, NoMemory};
 use rookery_broker::core::{Admitted, Transport};
 use rookery_broker::measured::KEPT_BYTES;
 use rookery_broker::mqtt::codec::{
     Connack, Connect, DecodeError, Disconnect, EncodeError, MAX_PACKET, Packet, ReasonCode, Sender, Version, decode,
-    encode, split,
+    encode, packet_len, split,
 };
 use rookery_broker::{Mail, Mailbox};
 use tokio::io::{AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, DuplexStream};
-use tokio::time::timeout;
+use tokio::time::{Sleep, sleep, timeout};
 
 use super::{Local, Refused};
 
@@ -27,6 +28,9 @@ const PATIENCE: Duration = Duration::from_secs(10);
 const PIPE_BYTES: usize = 64 << 10;
 /// Size of the first read. A quiet connection keeps no larger buffer.
 const READ_BYTES: usize = 512;
+/// How often a client looks whether its broker has memory for a large packet, and how many times before it gives up.
+const MEMORY_EVERY: Duration = Duration::from_millis(100);
+const MEMORY_TRIES: u32 = 100;
 
 /// A connection to a worker. It makes progress only while it is polled.
 pub struct Client {
@@ -37,6 +41,11 @@ pub struct Client {
     /// The largest size of `output` since it was last empty.
     backlog_bytes: usize,
     input: BytesMut,
+    /// The memory for a packet that is larger than the pipe, and its size while it is in `input`.
+    hold: Hold,
+    large_packet: Option<usize>,
+    /// While such a packet waits for memory: the tries so far, and the pause until the next one.
+    memory_wait: Option<(u32, Pin<Box<Sleep>>)>,
     stream: DuplexStream,
     is_closed: bool,
 }
@@ -67,15 +76,9 @@ impl Local {
         from: (SocketAddr, Transport),
         connect: Connect,
     ) -> Result<(Client, Connack), Refused> {
+        let charge = self.0.node.charge(by.broker);
         let (worker, stream) = self.open(by, from)?;
-        let mut client = Client {
-            worker,
-            output: BytesMut::new(),
-            backlog_bytes: 0,
-            input: BytesMut::new(),
-            stream,
-            is_closed: false,
-        };
+        let mut client = Client::new(worker, stream, &charge);
         let connect = Connect { version: Version::V5, user_name: None, password: None, ..connect };
         let sent = client.send(&Packet::Connect(Box::new(connect)));
         sent.map_err(|why| Refused::with(ReasonCode::MALFORMED_PACKET, why.to_string()))?;
@@ -90,6 +93,20 @@ impl Local {
 }
 
 impl Client {
+    fn new(worker: Arc<Mailbox>, stream: DuplexStream, charge: &Charge) -> Self {
+        Self {
+            worker,
+            output: BytesMut::new(),
+            backlog_bytes: 0,
+            input: BytesMut::new(),
+            hold: charge.hold(),
+            large_packet: None,
+            memory_wait: None,
+            stream,
+            is_closed: false,
+        }
+    }
+
     /// Queues a packet.
     ///
     /// # Errors
@@ -127,19 +144,55 @@ impl Client {
         Poll::Ready(())
     }
 
-    /// Reads more bytes; `false` at the end.
+    /// Reads more bytes; `false` at the end, or if the broker has had no memory for the next packet for too long.
     pub fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
-        self.input.reserve(READ_BYTES.max(self.input.len()));
+        if self.large_packet.is_none() && ready!(self.poll_memory(cx)).is_err() {
+            return Poll::Ready(false);
+        }
+        let missing = self.large_packet.map(|bytes| bytes.saturating_sub(self.input.len()).max(1));
+        self.input.reserve(missing.unwrap_or(READ_BYTES.max(self.input.len())));
         let spare = self.input.capacity() - self.input.len();
         let read = ready!(pin!(self.stream.read_buf(&mut self.input)).poll(cx)).unwrap_or(0);
-        if read == spare {
+        if read == spare && missing.is_none() {
             self.input.reserve((2 * spare).min(PIPE_BYTES));
         }
         Poll::Ready(read > 0)
     }
 
+    /// Takes the memory for the next packet, if that is large. Meanwhile the packet stays with the worker, where clients
+    /// share it.
+    fn poll_memory(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), NoMemory>> {
+        // The owner asks for more, so it is done with the last packet.
+        self.hold.force(0);
+        let Some(bytes) = packet_len(&self.input).filter(|bytes| *bytes > PIPE_BYTES) else {
+            return Poll::Ready(Ok(()));
+        };
+        while !self.hold.charge().can_spare(bytes) {
+            let (tries, pause) = self.memory_wait.get_or_insert_with(|| (0, Box::pin(sleep(MEMORY_EVERY))));
+            if *tries == MEMORY_TRIES {
+                break;
+            }
+            ready!(pause.as_mut().poll(cx));
+            *tries += 1;
+            pause.set(sleep(MEMORY_EVERY));
+        }
+        self.hold.resize(bytes)?;
+        self.memory_wait = None;
+        self.large_packet = Some(bytes);
+        Poll::Ready(Ok(()))
+    }
+
+    /// Takes whole packets from the input. What follows a large one must not keep its buffer.
+    fn take_input(&mut self, bytes: usize) -> BytesMut {
+        let taken = self.input.split_to(bytes);
+        if self.large_packet.take().is_some() {
+            self.input = BytesMut::from(&self.input[..]);
+        }
+        taken
+    }
+
     /// The PUBLISH packets that are next and were read, not decoded: at most `most`, and after the first one at most
-    /// `bytes` bytes in all.
+    /// `bytes` bytes in all. From now on, the caller counts their memory.
     pub fn take_publishes(&mut self, most: usize, bytes: usize) -> Option<BytesMut> {
         let mut end = 0;
         for _ in 0..most {
@@ -148,13 +201,17 @@ impl Client {
                 _ => break,
             }
         }
-        (end > 0).then(|| self.input.split_to(end))
+        if end == 0 {
+            return None;
+        }
+        self.hold.force(0);
+        Some(self.take_input(end))
     }
 
     /// The next packet, if all of it was read.
     pub fn take(&mut self) -> Option<Result<Packet, DecodeError>> {
         let frame = split(&self.input, MAX_PACKET).ok()??;
-        let bytes = self.input.split_to(frame.total);
+        let bytes = self.take_input(frame.total);
         Some(decode(Some(Version::V5), Sender::Server, frame.first_byte, frame.body(&bytes)))
     }
 
@@ -198,21 +255,46 @@ impl Client {
 #[cfg(test)]
 mod tests {
     use futures_util::FutureExt as _;
+    use rookery_base::ids::BrokerId;
+    use rookery_broker::budgets::{Budgets, Payer};
+    use rookery_broker::mqtt::codec::Publish;
 
     use super::*;
+
+    const PAYER: Payer = Payer::Broker(BrokerId(1));
+
+    /// A client for which its worker has a message of 400 kB.
+    async fn with_large_message(budgets: &Arc<Budgets>) -> Client {
+        let (stream, mut worker) = tokio::io::duplex(1 << 20);
+        let message = Publish { topic: "t".into(), payload: vec![0; 400_000].into(), ..Publish::default() };
+        let mut bytes = BytesMut::new();
+        encode(&Packet::Publish(Box::new(message)), Version::V5, &mut bytes).unwrap();
+        worker.write_all(&bytes).await.unwrap();
+        Client::new(Arc::default(), stream, &budgets.of(PAYER))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_large_packet_from_the_worker_waits_for_memory_and_is_freed() {
+        let budgets = Budgets::new(0, 1 << 20);
+        let mut first = with_large_message(&budgets).await;
+        assert!(poll_fn(|cx| first.poll_packet(cx)).await.is_some());
+        assert!(!first.input.try_reclaim(PIPE_BYTES), "the buffer is still allocated");
+
+        let mut refused = with_large_message(&budgets).await;
+        assert!(poll_fn(|cx| refused.poll_packet(cx)).await.is_none());
+        assert_eq!(budgets.stats().refused, 1);
+
+        let mut second = with_large_message(&budgets).await;
+        assert!(poll_fn(|cx| second.poll_packet(cx)).now_or_never().is_none());
+        assert!(poll_fn(|cx| first.poll_packet(cx)).await.is_none());
+        assert!(poll_fn(|cx| second.poll_packet(cx)).await.is_some());
+    }
 
     #[tokio::test]
     async fn a_large_packet_is_a_backlog_until_the_worker_has_it_and_is_then_freed() {
         let (stream, mut worker) = tokio::io::duplex(PIPE_BYTES);
-        let output = BytesMut::zeroed(2 * PIPE_BYTES);
-        let mut client = Client {
-            worker: Arc::default(),
-            output,
-            backlog_bytes: 0,
-            input: BytesMut::new(),
-            stream,
-            is_closed: false,
-        };
+        let mut client = Client::new(Arc::default(), stream, &Budgets::unlimited().of(PAYER));
+        client.output = BytesMut::zeroed(2 * PIPE_BYTES);
         assert_eq!(poll_fn(|cx| client.poll_write(cx)).now_or_never(), None);
         assert_eq!(client.backlog_bytes(), 2 * PIPE_BYTES);
 

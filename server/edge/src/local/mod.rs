@@ -39,6 +39,7 @@ use rookery_base::ids::{BrokerId, ClientId, GroupId};
 use rookery_base::quota::{Holder, Quota};
 use rookery_base::rng::SharedRng;
 use rookery_broker::Mailbox;
+use rookery_broker::budgets::Charge;
 use rookery_broker::core::{Admitted, AuthRequest};
 use rookery_metadata::ApiToken;
 use rookery_shard::worker_api::{ClientKey, ClientsFound};
@@ -57,6 +58,8 @@ pub trait Node: Send + Sync + 'static {
     fn admit_program(&self, broker: BrokerId, token: &ApiToken) -> Option<Admitted>;
     /// A broker, as quotas count it.
     fn holder(&self, broker: BrokerId) -> Holder;
+    /// A new charge in the broker's share of the memory for clients.
+    fn charge(&self, broker: BrokerId) -> Charge;
     /// Whether the credential of `by` is still valid (P2).
     fn still_admits(&self, by: &Admitted) -> bool;
     /// The worker for all that this client does. `None` if the node serves no clients now.

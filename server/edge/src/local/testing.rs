@@ -10,6 +10,7 @@ use rookery_base::ids::{AccountId, NamespaceId};
 use rookery_base::rng::SystemRng;
 use rookery_base::topics::Acl;
 use rookery_broker::Mail;
+use rookery_broker::budgets::{Budgets, Payer};
 use rookery_broker::core::{Principal, Settings};
 use rookery_broker::mqtt::codec::{
     Connect, Disconnect, MAX_PACKET, Packet, Publish, ReasonCode, Sender, Suback, Version, decode, split,
@@ -173,6 +174,10 @@ impl Node for Fake {
     /// Each broker has a namespace of its own, in one account.
     fn holder(&self, broker: BrokerId) -> Holder {
         Holder::namespace(AccountId(1), NamespaceId(broker.0)).broker(broker)
+    }
+
+    fn charge(&self, broker: BrokerId) -> Charge {
+        Budgets::unlimited().of(Payer::Broker(broker))
     }
 
     fn still_admits(&self, _: &Admitted) -> bool {

@@ -7,6 +7,7 @@ use rookery_base::consensus::BoxFuture;
 use rookery_base::ids::{BrokerId, ClientId, GroupId};
 use rookery_base::quota::Holder;
 use rookery_base::rng::SharedRng;
+use rookery_broker::budgets::{Charge, Payer};
 use rookery_broker::core::{Admitted, AuthRequest, Principal, View as _};
 use rookery_broker::{Mailbox, Services as _};
 use rookery_edge::admission::settings_of;
@@ -80,6 +81,10 @@ impl Node for LocalNode {
 
     fn holder(&self, broker: BrokerId) -> Holder {
         self.cells.cluster().metadata.view().holder(broker)
+    }
+
+    fn charge(&self, broker: BrokerId) -> Charge {
+        self.cells.cluster().budgets.of(Payer::Broker(broker))
     }
 
     fn still_admits(&self, by: &Admitted) -> bool {
