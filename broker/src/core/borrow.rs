@@ -15,7 +15,7 @@ use super::routes::Waiter;
 use super::tenants::{is_shared, of_borrowers};
 use super::{ConnKey, Core, DropReason, Dropped, Effect};
 use crate::mqtt::codec::{QoS, ReasonCode};
-use crate::mqtt::session::{Debt, Dequeued, Ending, Lender, LoanOrder, Message, Settings};
+use crate::mqtt::session::{Debt, Dequeued, Ending, LARGE_BYTES, Lender, LoanOrder, Message, Settings};
 
 const QUEUE_DELETED: Ending =
     Ending::with(ReasonCode::ADMINISTRATIVE_ACTION, "a queue that this client reads was deleted");
@@ -163,7 +163,10 @@ impl Core {
                 }
             }
         }
-        if let Some(client) = self.clients.active(key) {
+        // A message of QoS 0 is finished once it is in the output. Without memory, its credit waits for the socket.
+        if let Some((client, output)) = self.clients.connected(key)
+            && (output.len() < LARGE_BYTES || self.tenants[client.tenant()].memory_limit().is_none())
+        {
             out.extend(orders(client.nonce(), client.session_mut().take_loan_orders()));
         }
     }

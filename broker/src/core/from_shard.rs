@@ -14,7 +14,7 @@ use super::keys::TenantIndex;
 use super::tenants::is_shared;
 use super::{ConnKey, Core, DropReason, Dropped, Effect};
 use crate::mqtt::codec::ReasonCode;
-use crate::mqtt::session::{Dequeued, Ending, FedTerms, Message, Reading};
+use crate::mqtt::session::{Debt, Dequeued, Ending, FedTerms, LARGE_BYTES, Message, Reading};
 
 /// `None` if the message was not dropped.
 fn reason(fate: Fate) -> Option<DropReason> {
@@ -31,7 +31,7 @@ fn reason(fate: Fate) -> Option<DropReason> {
 }
 
 const NO_MEMORY: Ending =
-    Ending::with(ReasonCode::SERVER_BUSY, "the broker has no memory for a large message now; it stays in the queue");
+    Ending::with(ReasonCode::SERVER_BUSY, "the broker has no memory for the next message now; it stays in the queue");
 
 impl Core {
     /// Messages have come for the connection `nonce`.
@@ -78,7 +78,7 @@ impl Core {
         for (Borrower { nonce, number }, loan) in loans {
             // The client may be gone by now.
             let Some(key) = self.clients.by_claim(*nonce) else { continue };
-            if self.lacks_memory_for(key, &loan.body) {
+            if !self.admit_loan(key, *number, loan) {
                 self.note_last_refusal(key, NO_MEMORY);
                 self.end(key, NO_MEMORY, out);
                 continue;
@@ -106,9 +106,17 @@ impl Core {
         self.after_feeding(key, pumped, out);
     }
 
-    /// A shard lends a whole message for any credit, so credit does not bound large ones.
-    fn lacks_memory_for(&self, key: ConnKey, body: &[u8]) -> bool {
-        self.clients.served(key).is_some_and(|client| !self.room.fits_queued(client.broker(), body))
+    /// Whether the node has memory for a loan, which cannot be put back. Large messages always count in the pool. Small
+    /// and assigned ones count there while their consumer is behind, because nothing else bounds the sum of all credit.
+    fn admit_loan(&mut self, key: ConnKey, number: u32, loan: &Loan) -> bool {
+        let must_pin = (loan.body.len() <= LARGE_BYTES || loan.assignment.is_some()) && self.is_behind(key);
+        let Some(client) = self.clients.active(key) else { return true };
+        if !must_pin {
+            return self.room.fits_queued(client.broker(), &loan.body);
+        }
+        let Some(body) = self.room.count(client.broker(), &loan.body) else { return false };
+        client.session_mut().pin_loan(Debt::of(number, loan), body);
+        true
     }
 
     fn after_feeding(&mut self, key: ConnKey, pumped: Result<(), Ending>, out: &mut Vec<Effect>) {

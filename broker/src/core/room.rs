@@ -55,6 +55,12 @@ impl Room {
         read.is_none_or(|read| self.fits(broker, &read.message))
     }
 
+    /// A clone of `body` that counts in the pool whatever its size. `None` without room.
+    pub fn count(&self, broker: BrokerId, body: &Bytes) -> Option<Bytes> {
+        let Some(pool) = &self.pool else { return Some(body.clone()) };
+        (pool.room(broker) > 0).then(|| pool.add(broker, body.clone()))
+    }
+
     /// Makes the message use the pool's copies of its large parts.
     #[inline]
     pub fn hold(&self, broker: BrokerId, message: &mut Message<'_>) {

@@ -180,3 +180,17 @@ fn one_read_of_small_messages_cannot_fill_the_node() {
     let written = all.iter().flat_map(|conn| read(&mut w, *conn)).count();
     assert_eq!((written, w.core.stats.dropped[&DropReason::NodeMemory]), (400, 1600));
 }
+
+#[test]
+fn small_messages_count_while_their_consumer_is_behind_and_its_broker_is_at_its_limit() {
+    let (mut w, pool) = world();
+    let conn = session(&mut w, "consumer", "$share/g/t");
+    w.core.set_memory_limit(B, Some(MemoryLimit::Node));
+    publish(&mut w, (0..10).map(|byte| Publish { payload: vec![byte; 10_000].into(), ..message("t", 0) }));
+    assert_eq!(pool.total() / 10_000, 8);
+    for packet in w.sent(conn, Version::V5) {
+        let Packet::Publish(message) = packet else { panic!("{packet:?}") };
+        w.send(conn, &Packet::Puback(Ack::new(message.packet_id.expect("has QoS 1"), ReasonCode::SUCCESS)));
+    }
+    assert_eq!(pool.total(), 0);
+}

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use rookery_base::clock::Moment;
 use rookery_base::ids::GroupId;
 use rookery_base::topics::Partition;
@@ -93,6 +94,8 @@ struct Borrowing {
     credit: LoanCredit,
     /// The number of the last assignment that went to the session's queue.
     touched: u64,
+    /// See [`Session::pin_loan`]. By position.
+    pinned: BTreeMap<u64, Bytes>,
 }
 
 impl Loans {
@@ -126,6 +129,9 @@ impl Loans {
     fn order(&mut self, number: u32) -> Option<LoanOrder> {
         let borrowing = self.borrowers.get_mut(&number).filter(|it| !it.finished.is_empty())?;
         let (finished, credit) = (std::mem::take(&mut borrowing.finished), std::mem::take(&mut borrowing.credit));
+        for lent in &finished {
+            borrowing.pinned.remove(&lent.position);
+        }
         Some((borrowing.lender.shard, number, BorrowOrder::Finish { finished, credit }))
     }
 }
@@ -151,7 +157,7 @@ impl Session {
         let (loans, (finished, credit, touched)) = (self.loans.made(), Default::default());
         loans.last = loans.last.wrapping_add(1);
         loans.numbers.entry(lender.filter.clone()).or_default().push(loans.last);
-        loans.borrowers.insert(loans.last, Borrowing { lender, finished, credit, touched });
+        loans.borrowers.insert(loans.last, Borrowing { lender, finished, credit, touched, pinned: BTreeMap::new() });
         let (messages, bytes) = (self.window.size().div_ceil(count) as i64, CREDIT_BYTES / count as i64);
         (loans.last, LoanCredit { messages, bytes })
     }
@@ -187,6 +193,13 @@ impl Session {
         let loans = self.loans.made();
         loans.bytes += debt.cost.bytes as usize;
         loans.arrived.push_back((debt, message.keep(now, qos, retain, ids)));
+    }
+
+    /// Keeps `body` until the leader is told that the message is finished.
+    pub fn pin_loan(&mut self, debt: Debt, body: Bytes) {
+        if let Some(borrowing) = self.loans.made().borrowers.get_mut(&debt.number) {
+            borrowing.pinned.insert(debt.lent.position, body);
+        }
     }
 
     /// A borrowed message needs nothing more.
