@@ -31,6 +31,11 @@ pub fn of_filter(filter: &str) -> usize {
     FILTER_BYTES + COPIES * filter.len() + WILDCARD_BYTES * filter.matches("+/").count() + member
 }
 
+/// The stored read rights of a session, which count `bytes` against the limit of filters. 0 without any.
+pub(crate) fn of_rights(bytes: u64) -> usize {
+    if bytes == 0 { 0 } else { FILTER_BYTES + COPIES * bytes as usize }
+}
+
 /// A will of this size whose connection has ended.
 pub fn of_will(bytes: usize) -> usize {
     WILL_BYTES + COPIES * bytes

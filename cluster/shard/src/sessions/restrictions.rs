@@ -13,7 +13,7 @@ use rookery_base::ids::{Epoch, QueueId, SessionId};
 use rookery_base::topics::ReadRights;
 use serde::{Deserialize, Serialize};
 
-use crate::{ClaimKey, Claimant, Outcome, Refusal, ShardLimits, ShardState};
+use crate::{ClaimKey, Claimant, Outcome, Refusal, ShardLimits, ShardState, footprint};
 
 /// The restrictions of a shard, by the queues of their sessions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -104,17 +104,22 @@ impl ShardState {
             Some(restriction) => self.restrictions.0.insert(queue, restriction),
             None => self.restrictions.0.remove(&queue),
         };
-        self.resize_filters(key, old, self.restrictions.bytes_of(session));
+        self.resize_rights(key, old, self.restrictions.bytes_of(session));
         if let Some(limits) = reached {
             self.refuse_if_full(queue, limits);
         }
+    }
+
+    fn resize_rights(&mut self, key: &ClaimKey, old: u64, new: u64) {
+        self.resize_filters(key, old, new);
+        self.count_memory(key.broker, footprint::of_rights(new), footprint::of_rights(old));
     }
 
     /// Adds and counts the restrictions of a snapshot.
     pub(crate) fn restore_restrictions(&mut self, restrictions: Restrictions) {
         for (queue, restriction) in restrictions.0 {
             if let Some(key) = self.queue(queue).map(|queue| queue.owner.clone()) {
-                self.resize_filters(&key, 0, restriction.rights.bytes() as u64);
+                self.resize_rights(&key, 0, restriction.rights.bytes() as u64);
                 self.restrictions.0.insert(queue, restriction);
             }
         }
