@@ -36,6 +36,8 @@ use crate::recorder::now;
 pub const HOLD: Duration = Duration::from_secs(20);
 /// How long each level before it lasts.
 const CALIBRATION: Duration = Duration::from_secs(8);
+/// The same on slow disks, and the warm-up there. A broker defers some writes, so a short level would measure a burst.
+const DISK_CALIBRATION: Duration = Duration::from_secs(20);
 /// Batching makes the capacity grow with the load. So the load is doubled, at most so often, while the broker does this
 /// share of it.
 const DOUBLINGS: usize = 6;
@@ -150,10 +152,15 @@ impl Experiment<'_> {
             (self.record)(Measurement::Level(level));
             level.useful
         };
-        let mut capacity = measure(Pace::InFlight(in_flight), CALIBRATION).await.max(1.0);
+        let mut time = CALIBRATION;
+        if self.scale.throttle(self.load).disk_mb.is_some() {
+            time = DISK_CALIBRATION;
+            demand.measure(Pace::InFlight(in_flight), time).await;
+        }
+        let mut capacity = measure(Pace::InFlight(in_flight), time).await.max(1.0);
         for _ in 0..DOUBLINGS {
             let offered = 2.0 * capacity;
-            capacity = capacity.max(measure(Pace::PerSecond(offered), CALIBRATION).await);
+            capacity = capacity.max(measure(Pace::PerSecond(offered), time).await);
             if capacity < KEEPS_UP * offered {
                 break;
             }

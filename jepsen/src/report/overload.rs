@@ -108,7 +108,8 @@ fn panel(curves: &[&Curve<'_>]) -> String {
         svg += &format!(r#"<path d="{path}" fill="none" stroke="{colour}" stroke-width="1.5"/>"#);
         let line = HEIGHT + 52.0 + 16.0 * place as f64;
         svg += &dot(3.0, line - 4.0);
-        svg += &text(12.0, line, "start", &format!("{}: peak {peak:.0}/s", curve.broker));
+        let result = if curve.levels.is_empty() { "no result".to_owned() } else { format!("peak {peak:.0}/s") };
+        svg += &text(12.0, line, "start", &format!("{}: {result}", curve.broker));
     }
     svg
 }
