@@ -19,6 +19,8 @@ const MUTANTS: [(&str, Promise, &str); 6] = [
     ("skip-sync", Promise::P9, "--workload retained --faults power-all --hold 0"),
     ("acknowledge-before-sync", Promise::P5, "--workload queue --faults power-all --hold 0"),
 ];
+/// The mutant of P16. A slow disk limits a debug build as it does an optimized one, which a CPU quota would not.
+const OVERLOAD_MUTANT: &str = "--mutant admit-everything --faults overload-bulk --nodes 1 --regions 1";
 const MUTANT_SHAPE: &str = "--nodes 3 --regions 1 --start formed --sessions 10 --rate 40 --time 4 --seed 1";
 
 /// Short runs with five nodes. The load is light and the shards are few, because CI runs them with a debug build on two cores.
@@ -101,10 +103,16 @@ impl Case {
 }
 
 pub fn mutants() -> impl Iterator<Item = Case> {
-    MUTANTS.into_iter().map(|(name, promise, run)| Case {
-        arguments: format!("--mutant {name} {run} {MUTANT_SHAPE}"),
-        expectation: Expectation::Broken(promise),
-    })
+    MUTANTS
+        .into_iter()
+        .map(|(name, promise, run)| Case {
+            arguments: format!("--mutant {name} {run} {MUTANT_SHAPE}"),
+            expectation: Expectation::Broken(promise),
+        })
+        .chain([Case {
+            arguments: format!("{OVERLOAD_MUTANT} {OVERLOAD_SHAPE}"),
+            expectation: Expectation::Broken(Promise::P16),
+        }])
 }
 
 pub fn known(violations: Vec<Known>) -> impl Iterator<Item = Case> {
