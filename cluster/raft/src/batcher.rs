@@ -5,7 +5,7 @@
 //! entries may overtake it meanwhile. A caller that depends on the order numbers its commands (R13).
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -55,6 +55,8 @@ struct Proposal {
     /// Queued, sent (it may have been written) or given up by its caller.
     phase: Arc<AtomicU8>,
     reply: oneshot::Sender<Result<Written, ProposeError>>,
+    /// Its place among the group's proposals.
+    number: u64,
 }
 
 /// An entry's index in the log, and the outcomes of its commands.
@@ -72,27 +74,56 @@ impl Proposal {
     }
 }
 
+/// How far the proposals of one group have come. They are answered in order, so one that waits behind answered ones is
+/// slow and not lost. Proposing it again would only add to the load.
+#[derive(Default)]
+struct Progress {
+    /// The number of the last proposal.
+    proposed: AtomicU64,
+    /// The highest number that was committed.
+    committed: AtomicU64,
+}
+
+impl Progress {
+    /// Waits for the answer to the proposal `number`. Gives up after `patience` in which no earlier one was committed.
+    async fn wait<T>(&self, number: u64, patience: Duration, answer: impl Future<Output = T>) -> Option<T> {
+        let mut answer = std::pin::pin!(answer);
+        loop {
+            let before = self.committed.load(Ordering::Relaxed);
+            if let Ok(answer) = timeout(patience, &mut answer).await {
+                return Some(answer);
+            }
+            if !(before + 1..number).contains(&self.committed.load(Ordering::Relaxed)) {
+                return None;
+            }
+        }
+    }
+}
+
 /// The queue for proposals of one group. Dropping it ends the task.
 pub(crate) struct Batcher {
     queue: mpsc::Sender<Proposal>,
+    progress: Arc<Progress>,
 }
 
 impl Batcher {
     pub(crate) fn start(group: GroupId, replica: Option<Replica>, route: Arc<Route>, peers: Peers) -> Self {
         let ((queue, waiting), threads) = (mpsc::channel(PROPOSAL_QUEUE), peers.threads(group).clone());
-        threads.spawn(Arc::new(Way { group, replica, route, peers }).run(waiting));
-        Self { queue }
+        let progress = Arc::<Progress>::default();
+        threads.spawn(Arc::new(Way { group, replica, route, peers, progress: progress.clone() }).run(waiting));
+        Self { queue, progress }
     }
 
     /// Proposes commands that fit into one entry, and waits for their outcomes.
     pub(crate) async fn propose(&self, commands: Vec<Bytes>) -> Result<Written, ProposeError> {
         let (reply, outcome) = oneshot::channel();
         let phase = Arc::new(AtomicU8::new(QUEUED));
-        let proposal = Proposal { commands, phase: phase.clone(), reply };
+        let number = self.progress.proposed.fetch_add(1, Ordering::Relaxed) + 1;
+        let proposal = Proposal { commands, phase: phase.clone(), reply, number };
         let patience = timeout_for(proposal.size());
         self.queue.try_send(proposal).map_err(|_| ProposeError::Unavailable)?;
-        match timeout(patience, outcome).await {
-            Ok(Ok(outcome)) => outcome,
+        match self.progress.wait(number, patience, outcome).await {
+            Some(Ok(outcome)) => outcome,
             // Whoever changes the phase first decides: what was given up is never sent later.
             _ => match phase.compare_exchange(QUEUED, GIVEN_UP, Ordering::AcqRel, Ordering::Acquire) {
                 Ok(_) => Err(ProposeError::Unavailable),
@@ -108,6 +139,7 @@ struct Way {
     replica: Option<Replica>,
     route: Arc<Route>,
     peers: Peers,
+    progress: Arc<Progress>,
 }
 
 /// An entry handed over.
@@ -179,14 +211,18 @@ impl Way {
         while !entry.is_empty() {
             let answer = match handed {
                 Handed::Here(written) => written.answer().await,
-                Handed::There(peer, answering) => {
-                    self.answer_of(peer, answering, entry.iter().map(Proposal::size).sum()).await
-                }
+                Handed::There(peer, answering) => self.answer_of(peer, answering, &entry).await,
                 Handed::Nowhere => Answer::NotLeader(None),
                 Handed::Stopped(error) => return refuse(entry, &error),
             };
             match answer {
-                Answer::Done(index, outcomes) => return fan_out(entry, LogIndex(index), outcomes),
+                Answer::Done(index, outcomes) => {
+                    // Administrators are promised an answer in time, so the metadata's proposals never wait longer.
+                    if !self.group.keeps_leases() {
+                        self.progress.committed.fetch_max(entry.last().map_or(0, |it| it.number), Ordering::Relaxed);
+                    }
+                    return fan_out(entry, LogIndex(index), outcomes);
+                }
                 Answer::Unknown => return refuse(entry, &ProposeError::Unknown),
                 Answer::NotLeader(_) => {
                     entry.iter().for_each(|p| p.phase.store(QUEUED, Ordering::Release));
@@ -197,11 +233,13 @@ impl Way {
         }
     }
 
-    async fn answer_of(&self, peer: NodeId, answering: Answering, bytes: usize) -> Answer {
-        let answer = match answering.within(timeout_for(bytes)).await {
-            Ok(body) => wire::answer_from_bytes(&body).unwrap_or(Answer::Unknown),
-            Err(CallError::Lost(_)) => Answer::Unknown,
-            Err(CallError::NotSent(_) | CallError::Refused(..)) => Answer::NotLeader(None),
+    async fn answer_of(&self, peer: NodeId, answering: Answering, entry: &[Proposal]) -> Answer {
+        let (first, patience) =
+            (entry.first().map_or(0, |it| it.number), timeout_for(entry.iter().map(Proposal::size).sum()));
+        let answer = match self.progress.wait(first, patience, answering.answer()).await {
+            Some(Ok(body)) => wire::answer_from_bytes(&body).unwrap_or(Answer::Unknown),
+            None | Some(Err(CallError::Lost(_))) => Answer::Unknown,
+            Some(Err(CallError::NotSent(_) | CallError::Refused(..))) => Answer::NotLeader(None),
         };
         match &answer {
             Answer::NotLeader(hint) => self.route.missed(peer, hint.map(NodeId)),
@@ -244,4 +282,28 @@ fn fan_out(entry: Vec<Proposal>, index: LogIndex, outcomes: Vec<Bytes>) {
 
 fn refuse(entry: Vec<Proposal>, error: &ProposeError) {
     entry.into_iter().for_each(|proposal| drop(proposal.reply.send(Err(error.clone()))));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Waits for the answer to proposal 10, which takes 36 s. Every 4 s, one of `committed` is committed.
+    async fn is_answered(committed: impl Iterator<Item = u64>) -> bool {
+        let progress = Progress::default();
+        let commits = async {
+            for number in committed {
+                sleep(Duration::from_secs(4)).await;
+                progress.committed.store(number, Ordering::Relaxed);
+            }
+        };
+        tokio::join!(progress.wait(10, PROPOSE_TIMEOUT, sleep(Duration::from_secs(36))), commits).0.is_some()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_proposal_waits_as_long_as_earlier_ones_are_committed() {
+        assert!(is_answered(1..10).await);
+        assert!(!is_answered(1..4).await, "the group has stopped");
+        assert!(!is_answered(11..20).await, "it was overtaken, so it is lost");
+    }
 }

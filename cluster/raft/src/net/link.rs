@@ -107,13 +107,14 @@ impl Link {
 pub(crate) struct Answering(Result<oneshot::Receiver<Result<Bytes, CallError>>, CallError>);
 
 impl Answering {
+    /// Waits for the answer, or for the end of the stream.
+    pub(crate) async fn answer(self) -> Result<Bytes, CallError> {
+        self.0?.await.unwrap_or_else(|_| Err(CallError::Lost("this node is shutting down".to_owned())))
+    }
+
     /// Waits for the answer, at most for `limit`.
     pub(crate) async fn within(self, limit: Duration) -> Result<Bytes, CallError> {
-        match timeout(limit, self.0?).await {
-            Ok(Ok(answer)) => answer,
-            Ok(Err(_)) => Err(CallError::Lost("this node is shutting down".to_owned())),
-            Err(_) => Err(CallError::Lost(format!("waited for {limit:?}"))),
-        }
+        timeout(limit, self.answer()).await.unwrap_or_else(|_| Err(CallError::Lost(format!("waited for {limit:?}"))))
     }
 }
 
