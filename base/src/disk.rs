@@ -6,6 +6,7 @@
 //! later sync that succeeds proves nothing.
 
 mod mem;
+mod paced;
 mod system;
 
 use std::io;
@@ -13,6 +14,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 pub use mem::MemDisk;
+pub use paced::PacedDisk;
 pub use system::{SystemDisk, free_bytes};
 
 /// A file system, or a model of one.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use rookery_base::clock::SharedClock;
-use rookery_base::disk::{SharedDisk, SystemDisk};
+use rookery_base::disk::{PacedDisk, SharedDisk, SystemDisk};
 use rookery_base::ids::{CellId, NodeId};
 use rookery_base::rng::SharedRng;
 use rookery_cluster::message_stores::{MessageStores, StoresConfig, Upkeep};
@@ -31,6 +31,8 @@ pub struct Stores {
     pub homes: (PathBuf, StoreConfig),
     /// The disk of all these, of the snapshots, and of the saved sessions.
     pub disk: SharedDisk,
+    /// The same disk. Snapshots and files of queued messages use it in the background.
+    pub paced: PacedDisk,
     /// The folder of the snapshots.
     pub snapshots: PathBuf,
     /// The folder of the queued messages.
@@ -43,7 +45,8 @@ impl Stores {
     /// # Errors
     /// A log is damaged. The error names the file and the record, and the node does not start.
     pub fn open(data: &Path, retained_bytes: usize, clock: SharedClock, rng: SharedRng) -> Result<Self, LogOpenError> {
-        let disk: SharedDisk = Arc::new(SystemDisk);
+        let paced = PacedDisk::new(Arc::new(SystemDisk), clock.clone());
+        let disk: SharedDisk = Arc::new(paced.clone());
         let folder = data.to_path_buf();
         let fatal = FatalHook::new(move |why| disk_space::refused(&folder, why));
         let metadata = SledLog::open(
@@ -65,6 +68,7 @@ impl Stores {
             home_retained: Mutex::default(),
             homes: (data.join("homes"), config),
             disk,
+            paced,
             snapshots: data.join("snapshots"),
             queues: data.join("queues"),
         })
@@ -98,7 +102,7 @@ impl Stores {
             Some(replicas)
         };
         MessageStores::new(StoresConfig {
-            disk: self.disk.clone(),
+            disk: self.paced.background(),
             dir: self.queues.clone(),
             memory,
             peers,
