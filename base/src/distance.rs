@@ -21,6 +21,9 @@ const HISTORY: u32 = u64::BITS;
 /// distance.
 const CONNECT_REPEATED: Duration = Duration::from_secs(1);
 
+/// How much the least round trip may rise with each probe, so that it follows a changed network path.
+const LEAST_RISES: Duration = Duration::from_millis(1);
+
 /// Round trip to another node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Distance {
@@ -28,6 +31,8 @@ pub struct Distance {
     pub round_trip: Duration,
     /// How much single round trips differ from that, on average.
     pub spread: Duration,
+    /// The round trip without waits in queues: the shortest one of late.
+    pub least: Duration,
     /// Lost probes, percent.
     pub loss: u8,
 }
@@ -81,6 +86,8 @@ struct Peer {
     open: VecDeque<(u8, Moment)>,
     /// The round trip and its spread.
     estimate: Option<(Duration, Duration)>,
+    /// See [`Distance::least`].
+    least: Duration,
     /// Whether a probe was answered. From then on connects are not measured, because they may include a DNS look-up.
     answered: bool,
     /// One bit for each finished probe, the newest lowest: 1 if it was lost.
@@ -153,6 +160,7 @@ impl Peer {
 
     /// Samples are seconds apart, so each weighs twice as much as in TCP.
     fn measured(&mut self, sample: Duration) {
+        self.least = if self.estimate.is_some() { sample.min(self.least + LEAST_RISES) } else { sample };
         self.estimate = Some(match self.estimate {
             None => (sample, sample / 2),
             Some((round_trip, spread)) => {
@@ -164,7 +172,7 @@ impl Peer {
     fn distance(&self) -> Option<Distance> {
         let (round_trip, spread) = self.estimate?;
         let loss = (self.lost.count_ones() * 100).checked_div(self.ended).unwrap_or(0);
-        Some(Distance { round_trip, spread, loss: loss as u8 })
+        Some(Distance { round_trip, spread, least: self.least, loss: loss as u8 })
     }
 }
 

@@ -19,6 +19,7 @@ pub mod rate;
 pub mod rng;
 pub mod small_map;
 pub mod text;
+pub mod thread_times;
 pub mod threads;
 pub mod topics;
 pub mod units;

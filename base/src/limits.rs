@@ -120,11 +120,13 @@ pub const CLAIM_TIMEOUT: Duration = Duration::from_secs(12);
 pub const CLAIM_TIMEOUT_IN_STORM: Duration = Duration::from_secs(60);
 /// How long a SUBACK waits for all live peers to know the filter. Then the filter gets 0x83 (R11).
 pub const SUBACK_BARRIER: Duration = Duration::from_secs(8);
-/// How long a publish may wait until all live peers have accepted it. Then R9 applies.
+/// How long a publish may wait for a node or shard that accepts nothing. Then R9 applies.
 pub const PUBLISH_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long a program without a connection waits for its publish: longer than the hook and the other nodes may take.
 pub const PROGRAM_PUBLISH_TIMEOUT: Duration = PUBLISH_TIMEOUT.saturating_mul(3);
-/// How long a proposal waits for its outcome.
+/// The delay at which admission control keeps the work in flight, unless `limits.admission_delay_ms` says otherwise (R21).
+pub const ADMISSION_DELAY: Duration = Duration::from_millis(250);
+/// How long a proposal waits for its outcome while no earlier one gets its own.
 pub const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a client may take from the accepted connection to a complete CONNECT.
 pub const CONNECT_DEADLINE: Duration = Duration::from_secs(10);

@@ -20,6 +20,8 @@ pub enum Mutant {
     SkipSync,
     /// The log of the shards is synced only for votes, so queued messages are acknowledged before they are on disk.
     AcknowledgeBeforeSync,
+    /// Workers have no admission control.
+    AdmitEverything,
 }
 
 impl Mutant {
@@ -43,6 +45,7 @@ impl Mutant {
             "pass-hook-on-timeout" => Some(Self::PassHookOnTimeout),
             "skip-sync" => Some(Self::SkipSync),
             "acknowledge-before-sync" => Some(Self::AcknowledgeBeforeSync),
+            "admit-everything" => Some(Self::AdmitEverything),
             _ => None,
         })
     }

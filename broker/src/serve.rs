@@ -213,7 +213,8 @@ fn turn(
             return idle();
         }
         let mut buffer = shared.buffer.borrow_mut();
-        match incoming.poll_read(cx, &mut buffer) {
+        let most = shared.core.borrow().read_limit().min(buffer.len());
+        match incoming.poll_read(cx, &mut buffer[..most]) {
             Poll::Pending => {
                 *awaits_input = true;
                 return idle();

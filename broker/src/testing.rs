@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use rookery_base::clock::{Moment, UnixMillis};
-use rookery_base::ids::{BrokerId, GroupId, Incarnation, IncarnationNumber, NodeId, WorkerId};
+use rookery_base::ids::{BrokerId, Epoch, GroupId, Incarnation, IncarnationNumber, NodeId, WorkerId};
 use rookery_shard::worker_api::{FeedEvent, InterestChange, Receipt, Sharding};
 
 use self::shard::Event;
@@ -56,6 +56,8 @@ pub struct TestView {
     pub has_other_nodes: bool,
     /// See [`View::closes_on_transient`].
     pub closes_on_transient: bool,
+    /// See [`View::known_epoch`].
+    pub known_epoch: Epoch,
     /// The IDs of revoked credentials.
     pub revoked: BTreeSet<String>,
     /// The settings of [`BROKER`], for messages without a connection.
@@ -63,8 +65,8 @@ pub struct TestView {
 }
 
 impl View for TestView {
-    fn serving_until(&self) -> Moment {
-        self.serving_until
+    fn has_lease(&self, now: Moment) -> bool {
+        now < self.serving_until
     }
 
     fn wall(&self) -> UnixMillis {
@@ -77,6 +79,10 @@ impl View for TestView {
 
     fn closes_on_transient(&self) -> bool {
         self.closes_on_transient
+    }
+
+    fn known_epoch(&self, _: BrokerId, _: &str) -> Epoch {
+        self.known_epoch
     }
 
     fn admits(&self, admitted: &Admitted) -> Result<(), ReasonCode> {
@@ -138,6 +144,7 @@ impl Rig {
                 wall: UnixMillis(1_000_000),
                 has_other_nodes: false,
                 closes_on_transient: false,
+                known_epoch: Epoch(0),
                 revoked: BTreeSet::new(),
                 settings: Arc::default(),
             },

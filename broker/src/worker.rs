@@ -28,7 +28,7 @@ use self::due::{Due, READ_AHEAD_BYTES};
 use self::turns::Ticker;
 pub(crate) use self::turns::Turns;
 use super::budgets::WorkerBudget;
-use super::core::{Batch, ConnKey, Core, Effect, Input, Stats, Usage};
+use super::core::{Backlog, Batch, ConnKey, Core, Effect, Input, Stats, Usage};
 use super::mailbox::{ClientsAnswer, LocalBatch, Mail, Mailbox, Published};
 use super::retained::Keeper;
 use super::{Accountant, Services};
@@ -80,6 +80,11 @@ impl WorkerStats {
     /// Reads them.
     pub fn read(&self) -> (Stats, usize) {
         self.0.lock().clone()
+    }
+
+    /// The clients that wait for admission.
+    pub fn backlog(&self) -> Backlog {
+        self.0.lock().0.backlog
     }
 }
 

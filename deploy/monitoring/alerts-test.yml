@@ -129,3 +129,17 @@ tests:
             exp_annotations:
               summary: a cannot deliver the ingest stuck
               description: "`rookery ingest status` says why. When its log is full, its clients have to wait."
+
+  - name: a burst passes by itself, and an overload lasts
+    interval: 30s
+    input_series:
+      - {series: 'rookery_overloaded{instance="a", bottleneck="cpu", broker="b1"}', values: 1x4 stale}
+      - {series: 'rookery_overloaded{instance="a", bottleneck="disk", broker="b2"}', values: 1x40}
+    alert_rule_test:
+      - alertname: RookeryOverloaded
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, bottleneck: disk, broker: b2}
+            exp_annotations:
+              summary: "Broker b2 overloads a. Bottleneck: disk"
+              description: Its clients are slowed down. `rookery cluster status` names the broker and the saturated nodes.

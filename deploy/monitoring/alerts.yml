@@ -69,6 +69,14 @@ groups:
           summary: The disk of {{ $labels.instance }} does not finish its writes
           description: The other nodes go on without this one while they are a majority.
 
+      - alert: RookeryOverloaded
+        expr: max_over_time(rookery_overloaded[1m]) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Broker {{ $labels.broker }} overloads {{ $labels.instance }}. Bottleneck: {{ $labels.bottleneck }}"
+          description: Its clients are slowed down. `rookery cluster status` names the broker and the saturated nodes.
+
       - alert: RookeryDiskErrors
         expr: increase(rookery_retained_total{what="disk_errors"}[10m]) > 0
         labels: {severity: warning}

@@ -1,9 +1,11 @@
 //! Shares a resource of a node, such as requests or bytes, between its tenants. [`Ledger`] is pure, and has the rule.
 //! [`Quota`] adds a lock, permits that give back what they hold, and waiting. [`FairQueue`] shares the time of threads.
+//! [`Window`] bounds the work in flight by its delay.
 
 mod fair;
 mod holdings;
 mod ledger;
+mod window;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,6 +16,7 @@ use tokio::sync::oneshot;
 pub use self::fair::FairQueue;
 pub use self::holdings::Holdings;
 pub use self::ledger::{Exceeded, Holder, Ledger, Limits, Tier};
+pub use self::window::{STALLED_AFTER, Ticket, Window};
 
 /// One resource. Its clones are the same quota.
 #[derive(Clone, Debug)]

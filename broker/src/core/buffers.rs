@@ -9,6 +9,13 @@ use super::clients::{Buffered, Holding};
 use super::room::{BodyPool, Room};
 use super::tenants::{MemoryBudget, MemoryLimit, Usage};
 use super::{ConnKey, Core};
+use crate::mqtt::codec::ReasonCode;
+use crate::mqtt::session::{Ending, LARGE_BYTES};
+
+const BLOCKS_OTHERS: Ending = Ending::with(
+    ReasonCode::SERVER_BUSY,
+    "the client takes none of its messages, and its broker has no memory for others",
+);
 
 impl Core {
     /// Takes the memory for subscriptions, sessions, wills and traces from the node's budget.
@@ -68,11 +75,13 @@ impl Core {
         self.tenants.buffered(tenant, before, now);
     }
 
-    /// Adds up all buffers again, and frees idle ones.
-    pub(super) fn recount(&mut self) {
+    /// Adds up all buffers again, and frees idle ones. Returns the connections that must end to free memory.
+    pub(super) fn recount(&mut self, now: Moment) -> Vec<(ConnKey, Ending)> {
+        let mut holders = Vec::new();
         self.tenants.begin_recount();
         self.clients.kept_by_idle().for_each(|(tenant, bytes)| self.tenants.count_session(tenant, bytes));
-        self.clients.recount(|client, buffered, unread| {
+        self.clients.recount(|key, client, buffered, unread| {
+            holders.extend((buffered > LARGE_BYTES).then_some((client.broker(), key, buffered)));
             self.tenants.recount_client(client.tenant(), buffered, unread, client.settings());
             self.tenants.count_session(client.tenant(), client.kept_bytes());
         });
@@ -83,5 +92,6 @@ impl Core {
             self.tenants.recount_route(broker, bytes);
         }
         self.tenants.end_recount();
+        self.room.blockers(now, holders).into_iter().map(|key| (key, BLOCKS_OTHERS)).collect()
     }
 }

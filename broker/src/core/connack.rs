@@ -1,6 +1,6 @@
 //! Sends CONNACK and everything that follows it at once. From then on the client is served.
 
-use super::clients::Client;
+use super::clients::{Client, FirstRequests};
 use super::read::Fault;
 use super::{ConnKey, Core, Effect, Principal, Transport};
 use crate::mqtt::codec::{Connect, Packet, QoS};
@@ -42,6 +42,8 @@ impl Core {
             client.session_mut().feed_mut().into_iter().for_each(|feed| feed.link_qos = Some(qos));
         }
         self.report_connected(key, &client, present, out);
+        *client.first_requests() = FirstRequests::new(now);
+        self.gates.finish_request(now, (key, None));
         self.clients.activate(key, connect.version, &connack, client);
         self.stats.clients_admitted += 1;
         if present {

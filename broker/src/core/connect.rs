@@ -7,6 +7,8 @@ use rookery_shard::footprint;
 use rookery_shard::worker_api::{ClaimEvent, ClaimRefusal, ClaimRequest, ClaimWill, Leave, QueueState, SessionGrant};
 
 use super::clients::{Client, Clients, Credentials, Durable};
+use super::end::NO_MEMORY;
+use super::gates::{GateId, Waiting};
 use super::home::CUT_OFF;
 use super::read::Fault;
 use super::refusals::OTHER_OWNER;
@@ -23,8 +25,6 @@ const NOT_STORED: Ending =
     Ending::with(ReasonCode::IMPLEMENTATION_SPECIFIC, "the session's shard did not store the subscription");
 const SHARD_FULL: Ending =
     Ending::with(ReasonCode::QUOTA_EXCEEDED, "the broker has reached its limit of stored subscriptions");
-const NO_MEMORY: Ending =
-    Ending::with(ReasonCode::QUOTA_EXCEEDED, "the broker has no memory for another session or will on this node");
 const NO_SESSION_MEMORY: Ending = Ending::with(
     ReasonCode::QUOTA_EXCEEDED,
     "the broker's sessions have used up their share of this node's limits.session_mib",
@@ -82,13 +82,35 @@ impl Core {
         out: &mut Vec<Effect>,
     ) {
         // The client may be gone by now.
+        let Some(version) = self.clients.authenticating(key).map(|connect| connect.version) else { return };
+        match result {
+            Ok(admitted) if self.gates.closed(GateId::Connects, admitted.broker).is_some() => {
+                self.gates.wait(now, GateId::Connects, admitted.broker, Waiting::Connection(key));
+                self.clients.queue(now, key, admitted);
+            }
+            Ok(admitted) => self.request_claim(now, key, admitted, None, out),
+            // Whoever has checked the credential knows why, and has noted the refusal.
+            Err(reason) => self.fault(key, Fault::Refuse(Ending::with(reason, "not admitted"), version), out),
+        }
+    }
+
+    pub(super) fn on_turn_to_connect(&mut self, now: Moment, key: ConnKey, out: &mut Vec<Effect>) {
+        if let Some((admitted, epoch_at_arrival)) = self.clients.dequeue(now, key) {
+            self.request_claim(now, key, admitted, epoch_at_arrival, out);
+        }
+    }
+
+    /// Checks the CONNECT of an authenticated client, and asks its shard for the client ID.
+    fn request_claim(
+        &mut self,
+        now: Moment,
+        key: ConnKey,
+        admitted: Admitted,
+        epoch_at_arrival: Option<Epoch>,
+        out: &mut Vec<Effect>,
+    ) {
         let Some(connect) = self.clients.authenticating(key) else { return };
         let version = connect.version;
-        let admitted = match result {
-            Ok(admitted) => admitted,
-            // Whoever has checked the credential knows why, and has noted the refusal.
-            Err(reason) => return self.fault(key, Fault::Refuse(Ending::with(reason, "not admitted"), version), out),
-        };
         let checked = connect::check(connect, &admitted.client, &admitted.settings, &admitted.acl);
         let will = match checked.and_then(|()| connect::will(connect, &admitted.settings, admitted.forwarded(false))) {
             Ok(will) => will,
@@ -133,8 +155,10 @@ impl Core {
             will,
             watched,
             patient: true,
+            epoch_at_arrival,
             ownership,
         };
+        self.gates.begin_request(now, GateId::Connects, broker, (key, None));
         out.push(Effect::Claim(claim));
     }
 

@@ -19,6 +19,10 @@ use super::{ConnKey, Core, Effect, Transport, View};
 use crate::mqtt::codec::{Disconnect, ReasonCode, Version};
 use crate::mqtt::session::Ending;
 
+/// Refuses a CONNECT. Unlike other quotas, this one frees up by itself, as connections end.
+pub(super) const NO_MEMORY: Ending =
+    Ending::with(ReasonCode::QUOTA_EXCEEDED, "the broker has no memory for another session or will on this node");
+
 /// How a served connection ends.
 #[derive(Clone, Copy, Debug)]
 struct Farewell {
@@ -120,7 +124,8 @@ impl Core {
 
     /// Whether the client gets a packet with the reason before its socket is closed.
     fn tells(&self, key: ConnKey, ending: Ending) -> bool {
-        !(self.closes_on_transient && self.clients.withholds(key, ending.reason))
+        let reason = if ending == NO_MEMORY { ReasonCode::SERVER_BUSY } else { ending.reason };
+        !(self.closes_on_transient && self.clients.withholds(key, reason))
     }
 
     fn close(&mut self, key: ConnKey, farewell: Farewell, out: &mut Vec<Effect>) {
@@ -157,6 +162,7 @@ impl Core {
     fn retire(&mut self, key: ConnKey, flush_first: bool, farewell: Farewell, out: &mut Vec<Effect>) {
         let after = flush_first.then_some(key);
         self.drop_unsent(key);
+        self.gates.cancel_requests(self.clock, key);
         match self.clients.retire(key, flush_first) {
             Remains::Nothing => {}
             Remains::Claim(broker, client, nonce) => out.push(Effect::Abandon { broker, client, nonce }),

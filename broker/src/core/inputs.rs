@@ -97,6 +97,8 @@ pub enum Input<'a> {
     Redirect { most: usize },
     /// This node takes clients again.
     EndRedirect,
+    /// The process has not run for a while, so sockets and mail may have been unread for that long.
+    Resumed,
     /// Time passed.
     Tick,
 }

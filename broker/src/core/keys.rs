@@ -24,6 +24,12 @@ pub const TO_FANOUT: RouteIndex = TO_SHARD | TO_FULL_QUEUES;
 /// In place of a route: what publishers wait for while they cannot know which shards need their messages.
 pub const FOR_SHARDS: RouteIndex = RouteIndex::MAX;
 
+/// In place of a route: what clients wait for at a gate.
+pub const FOR_TURN: RouteIndex = RouteIndex::MAX - 1;
+
+/// In place of a route: what publishers wait for while a route is stalled. They try again at the next tick.
+pub const FOR_TICK: RouteIndex = RouteIndex::MAX - 2;
+
 /// Routes in 8 bytes. With more than 64 routes, it may also contain some that were not added.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RouteSet(u64);

@@ -12,7 +12,7 @@
 //! No call blocks. While a connection has to wait, nothing is read from it ([`Core::wants_read`]). Bytes that were read
 //! already are kept, at most those of one read.
 //!
-//! Three modules own the state: [`clients`], [`tenants`] and [`routes`]. The other modules handle events, such as
+//! Four modules own the state: [`clients`], [`tenants`], [`routes`] and [`gates`]. The other modules handle events, such as
 //! [`connect`] and [`publish`], and change the state through the owners' methods.
 
 mod borrow;
@@ -27,6 +27,7 @@ mod end;
 mod events;
 mod feed;
 mod from_shard;
+mod gates;
 mod handshake;
 mod history;
 mod home;
@@ -52,6 +53,7 @@ mod tenants;
 mod tests;
 mod tick;
 mod trace;
+mod turns;
 mod view;
 mod watch;
 mod will;
@@ -73,6 +75,8 @@ use self::dropped::Notices;
 use self::end::{Evictions, HeldClaims, Redirection};
 use self::events::Events;
 use self::feed::Feeds;
+use self::gates::Gates;
+pub use self::gates::Targets;
 use self::history::{Calendar, History};
 use self::hook::HeldMessages;
 pub use self::hook::{HookMessage, ProgramPublish, Verdict};
@@ -89,7 +93,7 @@ pub use self::roster::PAST_CONNECTIONS;
 pub use self::routes::Batch;
 use self::routes::Routes;
 use self::sample::Samplers;
-pub use self::stats::{DropReason, Dropped, Stats};
+pub use self::stats::{Backlog, DropReason, Dropped, Overload, Stats, Work};
 use self::subscribe::Barriers;
 use self::sys_topics::System;
 pub use self::sys_topics::{Bulletin, Facts, Watched};
@@ -111,6 +115,7 @@ pub struct Core {
     clients: Clients,
     tenants: Tenants,
     routes: Routes,
+    gates: Gates,
     room: Room,
     // State that only one of the other modules uses.
     feeds: Feeds,
@@ -149,6 +154,8 @@ pub struct Core {
     clock: Moment,
     calendar: Calendar,
     next_tick: Moment,
+    /// After [`Input::Resumed`], no time limit ends a connection before this moment.
+    lenient_until: Moment,
     /// Counters.
     pub stats: Stats,
 }
@@ -169,6 +176,7 @@ impl Core {
             clients: Clients::default(),
             tenants: Tenants::new(seed),
             routes,
+            gates: Gates::default(),
             room: Room::new(None),
             feeds,
             wills: Wills::default(),
@@ -196,6 +204,7 @@ impl Core {
             clock: Moment::default(),
             calendar: Calendar::default(),
             next_tick: Moment::default(),
+            lenient_until: Moment::default(),
             stats: Stats::default(),
         }
     }
@@ -252,7 +261,7 @@ impl Core {
     /// Handles one input, and appends the resulting effects to `out`.
     pub fn step(&mut self, now: Moment, input: Input<'_>, view: &dyn View, out: &mut Vec<Effect>) {
         self.clock = now;
-        self.lapsed = now >= view.serving_until() && !Mutant::SkipLeaseCheck.is_on();
+        self.lapsed = !view.has_lease(now) && !Mutant::SkipLeaseCheck.is_on();
         if self.lapsed && self.clients.len() > 0 {
             // Other nodes may serve the same client IDs already, so nothing more may be read or acknowledged. Clients
             // that have not sent their CONNECT yet are refused when they do (P13).
@@ -312,8 +321,10 @@ impl Core {
             Input::CloseAll { reason } => self.stop_serving(true, reason, view, out),
             Input::Redirect { most } => self.on_redirect(most, view, out),
             Input::EndRedirect => self.redirection = None,
+            Input::Resumed => self.on_pause_ended(now),
             Input::Tick => self.on_tick(now, view, out),
         }
+        self.give_turns(now, out);
         if self.held.is_ready() {
             self.publish_ready(now, out);
         }
@@ -336,6 +347,7 @@ impl Core {
         self.flush_feeds(out);
         self.flush_routes(now, out);
         self.flush_store(now, out);
+        self.give_turns(now, out);
         self.resume_all(now, out);
     }
 
@@ -363,6 +375,7 @@ impl Core {
     /// Whether [`Core::flush`] has something to do.
     pub fn has_batches(&self) -> bool {
         self.routes.is_due()
+            || self.gates.is_due()
             || self.reads_due()
             || self.held.has_questions()
             || self.notices.are_due()
@@ -375,8 +388,8 @@ impl Core {
         !self.refusals.is_empty()
     }
 
-    /// Whether the driver may read from the connection. Not while it waits for an answer or for credit on a route
-    /// (R10), nor once it closes.
+    /// Whether the driver may read from the connection. Not while it waits for an answer, for credit on a route
+    /// (R10) or for its turn (R21), nor once it closes.
     pub fn wants_read(&self, key: ConnKey) -> bool {
         match self.clients.readable(key, self.interest_complete) {
             Some(_) => !self.clients.is_behind_with_answers(key),

@@ -1,5 +1,6 @@
 //! Handles a client's PUBLISH: checks the packet, gives the message to the `pipeline`, and sends the acknowledgement.
 
+mod admit;
 mod append;
 mod ask;
 mod forward;
@@ -13,6 +14,7 @@ pub(super) use self::ask::encoded;
 pub(super) use self::pipeline::{Obstacle, Origin, Published, STUCK, Source};
 use super::clients::Client;
 use super::dropped::Missed;
+use super::gates::Waiting;
 use super::read::{Fault, Taken};
 use super::routes::Blocked;
 use super::{Attempt, ConnKey, Core, DropReason};
@@ -121,8 +123,8 @@ impl Core {
         let plan = match self.plan(now, &origin, matches, &message) {
             Ok(plan) => plan,
             Err(Obstacle::Wait(blocked)) => {
-                self.stats.publishers_paused += u64::from(matches!(blocked, Blocked::Route(_)));
-                let route = self.wait_for(blocked);
+                self.stats.publishers_paused += u64::from(matches!(blocked, Blocked::Route(_) | Blocked::Gate(_)));
+                let route = self.wait_for(blocked, self.tenants[tenant].broker(), Waiting::Connection(key));
                 self.clients.block(key, route);
                 return Ok(Taken::NotYet);
             }

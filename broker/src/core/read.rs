@@ -6,7 +6,8 @@ use rookery_base::limits::USUAL_PACKET_BYTES;
 
 use super::{ConnKey, Core, Effect};
 use crate::mqtt::codec::{
-    DecodeError, Frame, Packet, ReasonCode, Sender, Version, decode, packet_len, plain_puback, split, split_mqtt_31,
+    DecodeError, Frame, Packet, PacketType, ReasonCode, Sender, Version, decode, packet_len, plain_puback, split,
+    split_mqtt_31,
 };
 use crate::mqtt::session::Ending;
 
@@ -189,6 +190,11 @@ impl Core {
         if frame.is_publish() && self.tenants[client.tenant()].has_matched_too_much() {
             self.stats.matching_pauses += 1;
             self.clients.pause(key);
+            return Ok(Taken::NotYet);
+        }
+        if matches!(PacketType::of(frame.first_byte), Some(PacketType::Subscribe | PacketType::Unsubscribe))
+            && self.waits_to_subscribe(now, key)
+        {
             return Ok(Taken::NotYet);
         }
         if metered {

@@ -2,13 +2,18 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
+use rookery_base::clock::Moment;
 use rookery_base::ids::BrokerId;
 use rookery_shard::QueuedMessage;
 
 use super::keys::ConnKey;
 use crate::mqtt::session::{Dequeued, LARGE_BYTES, Message};
+
+/// While its broker has no room, a client that takes none of its large messages for this long is disconnected.
+pub(super) const BLOCKS_AT_MOST: Duration = Duration::from_secs(10);
 
 /// The large bodies that all workers of a node share. A body counts until its last clone is dropped. Calls are short.
 pub trait BodyPool: Send + Sync + std::fmt::Debug {
@@ -28,16 +33,32 @@ pub(super) struct Room {
     pool: Option<Arc<dyn BodyPool>>,
     /// See [`BodyPool::capacity`].
     pub capacity: usize,
+    /// The connections that hold much while their broker has no room: their bytes, and when those last fell.
+    holders: BTreeMap<ConnKey, (usize, Moment)>,
 }
 
 impl Room {
     pub fn new(pool: Option<Arc<dyn BodyPool>>) -> Self {
-        Self { capacity: pool.as_ref().map_or(usize::MAX, |pool| pool.capacity()), pool }
+        Self { capacity: pool.as_ref().map_or(usize::MAX, |pool| pool.capacity()), pool, holders: BTreeMap::new() }
     }
 
     /// See [`BodyPool::room`].
     pub fn left(&self, broker: BrokerId) -> usize {
         self.pool.as_ref().map_or(usize::MAX, |pool| pool.room(broker))
+    }
+
+    /// Takes the connections for which more than [`LARGE_BYTES`] wait, at each tick. Returns those that keep the other
+    /// clients of their broker from getting large messages.
+    pub fn blockers(&mut self, now: Moment, holders: Vec<(BrokerId, ConnKey, usize)>) -> Vec<ConnKey> {
+        let before = std::mem::take(&mut self.holders);
+        let mut rooms = BTreeMap::new();
+        for (broker, key, bytes) in holders {
+            if *rooms.entry(broker).or_insert_with(|| self.left(broker)) == 0 {
+                let since = before.get(&key).filter(|(had, _)| bytes >= *had).map_or(now, |(_, since)| *since);
+                self.holders.insert(key, (bytes, since));
+            }
+        }
+        self.holders.iter().filter(|(_, (_, since))| now.since(*since) >= BLOCKS_AT_MOST).map(|(key, _)| *key).collect()
     }
 
     /// Whether the pool has the large parts of the message already, or has room for them.

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use rookery_base::ids::BrokerId;
+
 pub use crate::mqtt::session::Dropped;
 
 /// Why a publish did not reach a receiver (P12).
@@ -74,6 +76,75 @@ impl DropReason {
     }
 }
 
+/// A kind of work that admission control bounds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Work {
+    /// CONNECT.
+    Connects,
+    /// SUBSCRIBE and UNSUBSCRIBE.
+    Subscribes,
+    /// PUBLISH.
+    Publishes,
+}
+
+impl Work {
+    /// Every kind.
+    pub const ALL: [Self; 3] = [Self::Connects, Self::Subscribes, Self::Publishes];
+
+    /// Its name in metrics and in the status.
+    pub const fn label(self) -> &'static str {
+        match self {
+            Self::Connects => "connects",
+            Self::Subscribes => "subscribes",
+            Self::Publishes => "publishes",
+        }
+    }
+}
+
+/// A broker that has offered more work than the cluster does, for some seconds. The greater one loads the cluster more.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Overload {
+    /// Its work in flight and recently finished, in multiples of what it may always have in flight.
+    pub floors: usize,
+    /// How many of its clients wait.
+    pub waiters: usize,
+    /// The broker.
+    pub broker: BrokerId,
+    /// What its clients wait with.
+    pub work: Work,
+}
+
+/// The clients that wait for admission.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Backlog {
+    waiters: [usize; Work::ALL.len()],
+    /// The greatest overload.
+    pub overload: Option<Overload>,
+}
+
+impl Backlog {
+    /// How many clients wait with this work.
+    pub fn waiters(&self, work: Work) -> usize {
+        self.waiters[work as usize]
+    }
+
+    /// Adds the clients that wait at one gate.
+    pub fn add(&mut self, work: Work, waiters: usize, overload: Option<Overload>) {
+        self.waiters[work as usize] += waiters;
+        self.overload = self.overload.max(overload);
+    }
+}
+
+impl FromIterator<Self> for Backlog {
+    fn from_iter<T: IntoIterator<Item = Self>>(all: T) -> Self {
+        let mut sum = Self::default();
+        for backlog in all {
+            Work::ALL.into_iter().for_each(|work| sum.add(work, backlog.waiters(work), backlog.overload));
+        }
+        sum
+    }
+}
+
 /// Counters of one worker since its start.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
@@ -99,7 +170,7 @@ pub struct Stats {
     pub publishes_forwarded: u64,
     /// Publishes that came from other workers and nodes.
     pub publishes_from_others: u64,
-    /// How often a publisher had to wait because its broker had used up its share of a route's queue.
+    /// How often a publisher had to wait for admission, or because its broker had used up its share of a route's queue.
     pub publishers_paused: u64,
     /// Claims that were released before all workers and nodes had accepted their connections' publishes.
     pub claims_not_awaited: u64,
@@ -123,6 +194,8 @@ pub struct Stats {
     pub matching_pauses: u64,
     /// How often queued or retained messages were left in their store for lack of memory.
     pub memory_waits: u64,
+    /// The clients that waited for admission at the last tick.
+    pub backlog: Backlog,
     /// States that should be impossible but occurred.
     pub impossible: BTreeMap<&'static str, u64>,
 }

@@ -8,6 +8,7 @@ mod persist;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use rookery_base::clock::Moment;
 use rookery_base::ids::BrokerId;
 use rookery_base::mutants::Mutant;
 use rookery_base::topics::{name_hash, validate_filter};
@@ -15,7 +16,8 @@ use rookery_shard::worker_api::Need;
 
 use super::borrow::borrowers_for;
 use super::clients::{Answer, Client};
-use super::keys::TenantIndex;
+use super::gates::{GateId, Waiting};
+use super::keys::{FOR_TURN, TenantIndex};
 use super::read::Fault;
 use super::tenants::{Interest, Options, is_shared};
 use super::{Attempt, ConnKey, Core, Effect};
@@ -60,6 +62,18 @@ impl Barriers {
 }
 
 impl Core {
+    /// Whether the client's SUBSCRIBE or UNSUBSCRIBE has to wait for its turn. If so, it waits from now on.
+    pub(super) fn waits_to_subscribe(&mut self, now: Moment, key: ConnKey) -> bool {
+        let Some(client) = self.clients.active(key) else { return false };
+        let broker = client.broker();
+        let waits = !client.first_requests().cover(now) && self.gates.closed(GateId::Subscribes, broker).is_some();
+        if waits {
+            self.gates.wait(now, GateId::Subscribes, broker, Waiting::Connection(key));
+            self.clients.block(key, FOR_TURN);
+        }
+        waits
+    }
+
     pub(super) fn on_subscribe(
         &mut self,
         key: ConnKey,
@@ -273,9 +287,13 @@ impl Core {
     /// Sends SUBACK or UNSUBACK, or keeps the answer if it has to wait.
     fn answer_if_due(&mut self, key: ConnKey, answer: Answer) {
         let Some(client) = self.clients.active(key) else { return };
+        let (now, request) = (self.clock, (key, Some(answer.packet_id)));
         if answer.waiting > 0 {
+            let gate = if client.first_requests().take(now) { GateId::Connects } else { GateId::Subscribes };
+            self.gates.begin_request(now, gate, client.broker(), request);
             return client.keep_answer(answer);
         }
+        self.gates.finish_request(now, request);
         client.read_retained_after(&answer);
         let (packet_id, reasons, properties) = (answer.packet_id, answer.reasons.clone(), ReasonProperties::default());
         let packet = if answer.unsubscribe {

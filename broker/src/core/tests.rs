@@ -18,6 +18,7 @@ use crate::mqtt::codec::{
 };
 use crate::testing::{BROKER as B, Rig as World};
 
+mod admission;
 mod again;
 mod bodies;
 mod bursts;
@@ -595,10 +596,12 @@ fn p13_without_a_lease_a_connect_is_refused_with_a_reason() {
 fn a_3_1_1_client_with_many_unacknowledged_publishes_waits() {
     let mut w = World::new();
     w.peer_wants("r");
-    let (p, _) = w.connect(Version::V311, "p");
+    let most = 100;
+    let settings = Arc::new(Settings { receive_maximum: most, ..Settings::default() });
+    let (p, _) = w.connecting_as(Admitted { settings, ..World::admitted("p") }, Connect::new(Version::V311, "p"));
+    w.sent(p, Version::V311);
     let publish =
         |n| Publish { topic: "r".into(), qos: QoS::AtLeastOnce, packet_id: Some(id(n)), ..Publish::default() };
-    let most = Settings::default().receive_maximum;
     for n in 1..=most + 3 {
         w.packet(p, Version::V311, &Packet::Publish(Box::new(publish(n))));
     }

@@ -6,8 +6,9 @@ use std::time::Duration;
 use rookery_base::clock::Moment;
 use rookery_base::ids::BrokerId;
 
+use super::clients::{EXPIRED, UNACCEPTED};
 use super::keys::FOR_SHARDS;
-use super::{ConnKey, Core, Effect, Settings, View};
+use super::{ConnKey, Core, Effect, Settings, View, Work};
 use crate::mqtt::codec::ReasonCode;
 use crate::mqtt::session::Ending;
 
@@ -16,19 +17,21 @@ use crate::mqtt::session::Ending;
 const TICK: Duration = Duration::from_millis(250);
 /// The same for a worker that has no connections.
 const IDLE_TICK: Duration = Duration::from_millis(500);
+/// The time after a pause of the process in which the worker catches up with its sockets and its mail.
+const CATCHING_UP: Duration = Duration::from_secs(2);
 
 impl Core {
     pub(super) fn on_tick(&mut self, now: Moment, view: &dyn View, out: &mut Vec<Effect>) {
         self.next_tick = now + if self.clients.len() == 0 { IDLE_TICK } else { TICK };
         self.closes_on_transient = view.closes_on_transient();
         self.calendar.set(now, view.wall());
-        let overdue = self.clients.overdue(now, view.wall(), self.interest_complete);
-        for (key, why) in overdue.iter().filter(|(_, why)| why.reason != ReasonCode::KEEP_ALIVE_TIMEOUT) {
-            self.note_last_refusal(*key, *why);
-        }
-        self.end_all(overdue, out);
+        let overdue = self.overdue(now, view);
+        self.end_overdue(overdue, out);
         self.tick_feeds(now, out);
-        self.recount();
+        let blockers = self.recount(now);
+        if !blockers.is_empty() {
+            self.end_overdue(blockers, out);
+        }
         self.tick_system(now);
         self.end_abandoned_traces(now);
         self.end_abandoned_samplers(now);
@@ -40,6 +43,7 @@ impl Core {
         self.retry_reads();
         self.tenants.repay();
         self.clients.resume_paced(now);
+        self.tick_gates(now, view);
         if !self.feeds.unknown_shards().is_empty() && self.feeds.has_waited_too_long(now) {
             self.clients.unblock(FOR_SHARDS);
         }
@@ -47,6 +51,41 @@ impl Core {
             // Reads from the route's publishers again, and refuses their publishes (R10): QoS 0 is dropped, QoS 1 and 2
             // end the connection.
             self.unblock(route);
+        }
+    }
+
+    fn end_overdue(&mut self, overdue: Vec<(ConnKey, Ending)>, out: &mut Vec<Effect>) {
+        for (key, why) in overdue.iter().filter(|(_, why)| why.reason != ReasonCode::KEEP_ALIVE_TIMEOUT) {
+            self.note_last_refusal(*key, *why);
+        }
+        self.end_all(overdue, out);
+    }
+
+    /// The connections that must end now, and why.
+    fn overdue(&mut self, now: Moment, view: &dyn View) -> Vec<(ConnKey, Ending)> {
+        let mut overdue = self.clients.overdue(now, view.wall(), self.interest_complete);
+        if now < self.lenient_until {
+            overdue.retain(|(_, why)| *why == EXPIRED);
+        }
+        if overdue.iter().any(|(_, why)| *why == UNACCEPTED) {
+            let spared = self.routes.publishers_with_progress(now);
+            overdue.retain(|(key, why)| *why != UNACCEPTED || !spared.contains(key));
+        }
+        overdue
+    }
+
+    pub(super) fn on_pause_ended(&mut self, now: Moment) {
+        self.lenient_until = now + CATCHING_UP;
+        self.routes.restart_timers(now);
+    }
+
+    fn tick_gates(&mut self, now: Moment, view: &dyn View) {
+        if self.gates.is_unused() {
+            return;
+        }
+        self.stats.backlog = self.gates.tick(now, view.targets(), |key| self.clients.awaits_turn(key));
+        if self.stats.backlog.waiters(Work::Connects) > 0 {
+            self.clients.note_epochs(|broker, client| view.known_epoch(broker, client));
         }
     }
 

@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rookery_base::clock::{Moment, UnixMillis};
-use rookery_base::ids::{BrokerId, ClientId, IngestId, LogIndex, NodeId, TokenId};
+use rookery_base::ids::{BrokerId, ClientId, Epoch, IngestId, LogIndex, NodeId, TokenId};
 use rookery_base::topics::Acl;
 use rookery_shard::worker_api::Ownership;
 use rookery_storage::retained::RetainedFull;
 use serde::{Deserialize, Serialize};
 
+use super::gates::Targets;
 use super::stats::DropReason;
 use crate::mqtt::codec::ReasonCode;
 use crate::mqtt::session::hub::Forwarded;
@@ -46,8 +47,8 @@ impl Transport {
 
 /// What a step of the core sees of the node. It does not change during the step.
 pub trait View {
-    /// Until when this node may serve (R1).
-    fn serving_until(&self) -> Moment;
+    /// Whether this node may serve (R1).
+    fn has_lease(&self, now: Moment) -> bool;
     /// The wall clock.
     fn wall(&self) -> UnixMillis;
     /// The addresses of other nodes for `transport`, separated by spaces, as Server Reference has them (MQTT 5 §4.11). `None`
@@ -60,6 +61,15 @@ pub trait View {
     /// Whether the cluster withholds the reason codes of transient conditions from clients that may give up after them.
     fn closes_on_transient(&self) -> bool {
         false
+    }
+
+    /// The delays that admission control aims at.
+    fn targets(&self) -> Targets {
+        Targets::default()
+    }
+    /// The last epoch that this node knows of the client's shard.
+    fn known_epoch(&self, _broker: BrokerId, _client: &str) -> Epoch {
+        Epoch(0)
     }
 
     /// Whether the cell of this worker serves the broker.

@@ -29,6 +29,8 @@ use crate::transport::Incoming;
 
 /// How often a worker's counters are published.
 const STATS_EVERY: Duration = Duration::from_millis(500);
+/// If a tick comes this much too late, the process has not run.
+const PAUSED_AFTER: Duration = Duration::from_secs(1);
 /// How long a stopping worker waits until its clients' sockets are closed.
 const DRAIN: Duration = Duration::from_secs(2);
 /// A worker has little to do if a turn concerns at most so many connections. It also serves at most so many for a sleeper.
@@ -59,6 +61,8 @@ struct Served {
 /// Sends ticks to the core, and publishes its counters.
 pub(super) struct Ticker {
     next: Pin<Box<Sleep>>,
+    /// When `next` ends.
+    due: Moment,
     stats: Arc<Mutex<(Stats, usize)>>,
     published: Moment,
     /// When the worker's runtime was made.
@@ -67,11 +71,14 @@ pub(super) struct Ticker {
 
 impl Ticker {
     pub(super) fn new(stats: Arc<Mutex<(Stats, usize)>>, made: Moment) -> Self {
-        Self { next: Box::pin(sleep(Duration::ZERO)), stats, published: made, made }
+        Self { next: Box::pin(sleep(Duration::ZERO)), due: made, stats, published: made, made }
     }
 
     fn tick(&mut self, shared: &Shared) {
         shared.config.progress.fetch_add(1, Ordering::Relaxed);
+        if shared.now().since(self.due) >= PAUSED_AFTER {
+            shared.step(Input::Resumed);
+        }
         shared.step(Input::Tick);
         shared.flush();
         let (now, core) = (shared.now(), shared.core.borrow());
@@ -79,8 +86,8 @@ impl Ticker {
             self.published = now;
             *self.stats.lock() = (core.stats.clone(), core.connections());
         }
-        let due = core.next_wakeup().min(now + PROGRESS_EVERY).lazily_since(self.made);
-        self.next.set(sleep(due.since(now).max(Duration::from_millis(1))));
+        self.due = core.next_wakeup().min(now + PROGRESS_EVERY).lazily_since(self.made);
+        self.next.set(sleep(self.due.since(now).max(Duration::from_millis(1))));
     }
 }
 

@@ -209,6 +209,9 @@ impl ShardState {
         (state.timers_set, state.level) = (stored.timers_set, stored.level);
         let numbers = stored.numbers.into_iter().map(|number| number.min(stored.timers_set));
         state.unstarted = stored.unstarted.into_iter().zip(numbers).filter(waits).collect();
+        for (key, _) in state.firing.clone().keys() {
+            state.note_awaited_wills(key);
+        }
         state.restore_owners(owners);
         state.restore_notes(notes);
         state.count_all();

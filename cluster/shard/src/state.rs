@@ -68,6 +68,8 @@ pub struct ShardState {
     pub(super) firing: OrdMap<(ClaimKey, Epoch), Bytes>,
     /// Hybrid times of these wills, where the message is retained and a worker has chosen its time.
     pub(super) will_times: OrdMap<(ClaimKey, Epoch), u64>,
+    /// Clients whose new connection waits for one of these wills. Derived from `firing` and `records`.
+    pub(super) awaited_wills: OrdSet<ClaimKey>,
     /// The watched connections, and their events.
     pub(super) events: Events,
     /// Shard time at which sessions without a connection expire. Derived from `sessions`.
@@ -189,6 +191,8 @@ pub struct ShardView {
     pub firing: OrdMap<(ClaimKey, Epoch), Bytes>,
     /// Hybrid times of these wills, where the message is retained and a worker has chosen its time.
     pub will_times: OrdMap<(ClaimKey, Epoch), u64>,
+    /// Clients whose new connection waits for one of these wills.
+    pub awaited_wills: OrdSet<ClaimKey>,
     /// Client events to be published.
     pub events: Unpublished,
     /// What each broker has in this shard.
@@ -294,6 +298,7 @@ impl ShardState {
             sessions: self.names.clone(),
             firing: self.firing.clone(),
             will_times: self.will_times.clone(),
+            awaited_wills: self.awaited_wills.clone(),
             events: self.events.unpublished.clone(),
             tallies: self.tallies.clone(),
             next_due: self.wanted_within(),
@@ -358,6 +363,7 @@ impl ShardState {
             if self.has_ended(incarnation) {
                 self.forget_waiting(key);
                 self.records.remove(key);
+                self.note_awaited_wills(key);
                 self.discount(incarnation);
             }
         }

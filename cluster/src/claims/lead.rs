@@ -57,6 +57,10 @@ impl Claims {
         let (led, others): (LedShards, LedShards) =
             it.shards.views().into_iter().partition(|(group, _)| self.leads(*group));
         let others_wait = others.values().any(ShardView::waits);
+        if led.values().any(ShardView::has_to_publish) {
+            let round_trip = self.longest_round_trip();
+            it.leader.lock().measured(round_trip);
+        }
         let (now, incarnation, meta) = (it.clock.now(), it.lease.incarnation(), AppliedMetadata(&*it.meta));
         self.update_leader(|leader| leader.check(now, incarnation, &led, others_wait, &meta));
     }

@@ -184,6 +184,17 @@ impl Claims {
         self.update(|registry, _| registry.abandon(&ClaimKey { broker, client }, nonce));
     }
 
+    /// The last epoch that this node knows of the client's shard.
+    pub fn known_epoch(&self, broker: BrokerId, client: &str) -> Epoch {
+        self.0.streams.known_epoch(self.0.meta.group_of(broker, client))
+    }
+
+    /// The round trip to the farthest live node of the cell, without waits in queues.
+    pub fn longest_round_trip(&self) -> Duration {
+        let others = self.0.meta.live().into_iter().filter(|it| it.node != self.0.node);
+        others.map(|it| self.0.control.distance(it.node).least).max().unwrap_or_default()
+    }
+
     /// Counts since the start.
     pub fn stats(&self) -> ClaimStats {
         ClaimStats {

@@ -124,6 +124,12 @@ impl Streams {
         self.existing(group).is_some_and(|stream| stream.state.lock().give_up(ticket))
     }
 
+    /// The last epoch that this node has applied, or has seen in an outcome.
+    pub(super) fn known_epoch(&self, group: GroupId) -> Epoch {
+        let heard = self.existing(group).map_or(Epoch(0), |stream| stream.state.lock().heard());
+        heard.max(self.context.shards.epoch(group))
+    }
+
     /// Makes everything in the queue of a stream urgent.
     pub(super) fn expedite(&self, group: GroupId) {
         if let Some(stream) = self.existing(group) {

@@ -429,6 +429,7 @@ impl Node {
     pub fn claim_session(&self, client: &str, nonce: u64, session_expiry: u32) {
         self.sessions.claim(ClaimRequest {
             patient: true,
+            epoch_at_arrival: None,
             broker: BROKER,
             client: client.into(),
             nonce: Nonce(nonce),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_base::consensus::BoxFuture;
+use rookery_base::distance::Distance;
 use rookery_base::ids::{
     BrokerId, Epoch, GroupId, Incarnation, IncarnationNumber, LogIndex, NodeId, Nonce, SessionId, WorkerId,
 };
@@ -40,8 +41,8 @@ impl GrpcControl {
 }
 
 impl ControlClient for GrpcControl {
-    fn round_trip(&self, node: NodeId) -> Duration {
-        self.peers.distance(node).unwrap_or_default().round_trip
+    fn distance(&self, node: NodeId) -> Distance {
+        self.peers.distance(node).unwrap_or_default()
     }
 
     fn renew(&self, leader: NodeId, renewal: Renewal) -> BoxFuture<'_, Result<Verdict, ControlError>> {

@@ -144,6 +144,10 @@ impl MetaPort for NodeMetadata {
             .collect()
     }
 
+    fn has_one_node(&self) -> bool {
+        self.metadata.view().nodes().count() == 1
+    }
+
     fn replicas(&self, group: GroupId) -> Vec<NodeId> {
         self.metadata.view().replicas(group).to_vec()
     }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_base::consensus::{BoxFuture, ProposeError};
+use rookery_base::distance::Distance;
 use rookery_base::ids::{BrokerId, CellId, Epoch, GroupId, Incarnation, LogIndex, NodeId, SessionId};
 use rookery_base::level::Level;
 use rookery_proto::control::{ClientsRequest, ClientsResponse};
@@ -32,6 +33,10 @@ pub trait MetaPort: Send + Sync + 'static {
     fn live(&self) -> Vec<Incarnation>;
     /// Whether group 0 has committed the end of `incarnation`: its lease expired, or its node registered a later one.
     fn has_ended(&self, incarnation: Incarnation) -> bool;
+    /// Whether the cluster has one node, counting those that are joining or down.
+    fn has_one_node(&self) -> bool {
+        false
+    }
     /// The nodes that should hold a group.
     fn replicas(&self, group: GroupId) -> Vec<NodeId>;
     /// The latest incarnation of a node, as far as this node knows.
@@ -106,9 +111,9 @@ pub trait ClaimsPort: Send + Sync + 'static {
 
 /// Calls to other nodes.
 pub trait ControlClient: Send + Sync + 'static {
-    /// The measured round trip to `node`; zero if it is not known.
-    fn round_trip(&self, _node: NodeId) -> Duration {
-        Duration::ZERO
+    /// The measured distance to `node`; zero if it is not known.
+    fn distance(&self, _node: NodeId) -> Distance {
+        Distance::default()
     }
     /// Asks `leader` to renew the lease of an incarnation of this node.
     fn renew(&self, leader: NodeId, renewal: Renewal) -> BoxFuture<'_, Result<Verdict, ControlError>>;

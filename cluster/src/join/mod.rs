@@ -8,6 +8,7 @@
 mod addresses;
 mod client;
 mod files;
+pub mod load;
 pub mod reach;
 mod renew;
 mod server;

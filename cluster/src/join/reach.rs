@@ -48,6 +48,8 @@ pub struct Report {
     pub ports_closed: bool,
     /// Set while it is drained.
     pub remaining: Option<Remaining>,
+    /// What loads it.
+    pub load: super::load::Load,
 }
 
 /// What a drained node still has.
@@ -235,6 +237,7 @@ impl From<proto::ReportReply> for Report {
             disk_hangs: reply.disk_hangs,
             ports_closed: reply.ports_closed,
             remaining: reply.remaining.map(Into::into),
+            load: reply.load.map(Into::into).unwrap_or_default(),
         }
     }
 }
@@ -295,7 +298,7 @@ impl Reach for ReachService {
     }
 
     async fn report(&self, _: Request<proto::ReportRequest>) -> Result<Response<proto::ReportReply>, Status> {
-        let Report { links, unserved, disk_hangs, ports_closed, remaining } = (self.report)();
+        let Report { links, unserved, disk_hangs, ports_closed, remaining, load } = (self.report)();
         let link = |BrokenLink { to, address, fault }| {
             let (failure, relay) = match fault {
                 Fault::Tcp(why) => (why, 0),
@@ -311,6 +314,7 @@ impl Reach for ReachService {
             disk_hangs,
             ports_closed,
             remaining: remaining.map(Into::into),
+            load: Some(load.into()),
         }))
     }
 }

@@ -135,22 +135,41 @@ impl Lease {
         (nanos > 0).then(|| Moment(Duration::from_nanos(nanos)))
     }
 
-    /// This node may serve strictly before this moment of its own clock. One atomic read.
+    /// The end of the last grant, on this node's own clock. One atomic read.
     pub fn serving_until(&self) -> Moment {
         Moment(Duration::from_nanos(self.0.until.load(Ordering::Acquire)))
     }
 
-    /// As [`Lease::serving_until`], for what runs under `incarnation`. The lease of the next incarnation is not theirs,
-    /// and their claims are void by then (R3).
-    pub fn serving_until_as(&self, incarnation: Option<Incarnation>) -> Moment {
+    /// Whether this node may serve at `now`. Mostly one atomic read.
+    pub fn is_held(&self, now: Moment) -> bool {
+        now < self.serving_until() || self.is_uncontested()
+    }
+
+    /// As [`Lease::is_held`], for what runs under `incarnation`. The lease of the next incarnation is not theirs, and
+    /// their claims are void by then (R3).
+    pub fn is_held_as(&self, incarnation: Option<Incarnation>, now: Moment) -> bool {
         // The order matters: a lease is granted after its incarnation is known.
-        let until = self.serving_until();
-        if self.incarnation() == incarnation { until } else { Moment::default() }
+        self.is_held(now) && self.incarnation() == incarnation
     }
 
     /// Whether this node may serve now.
     pub fn may_serve(&self) -> bool {
-        self.0.clock.now() < self.serving_until()
+        self.is_held(self.0.clock.now())
+    }
+
+    /// Whether the lease was granted, and no other node exists that could end it (R2). Then it outlasts a pause of any
+    /// length. A node is added only after this one has applied that, so the answer must not be cached.
+    #[cold]
+    fn is_uncontested(&self) -> bool {
+        let Inner { until, meta, consensus, group, node, .. } = &*self.0;
+        let is_only_voter = || {
+            let status = consensus.status(*group);
+            status.leads && status.voters == [*node]
+        };
+        until.load(Ordering::Acquire) > 0
+            && meta.has_one_node()
+            && is_only_voter()
+            && self.incarnation().is_some_and(|incarnation| !meta.has_ended(incarnation))
     }
 
     /// The registered incarnation.

@@ -53,7 +53,7 @@ fn ring(members: &[Node]) -> (Hit, Trouble) {
     (Hit { nodes: Vec::new(), effect: Effect::None, detail }, cut)
 }
 
-/// Bad links between all nodes, within what docs/operations/regions.md says the cluster bears.
+/// Bad links between all nodes, within what docs/operations/regions.md says the cluster tolerates.
 pub fn quality(kind: Quality, members: &[Node], dice: &Dice) -> (Hit, Trouble) {
     let mut trouble = Trouble { links: between(members, members), ..Trouble::default() };
     let more = |time: Duration| format!("{} ms more each way", time.as_millis());

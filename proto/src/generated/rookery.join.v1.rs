@@ -35,6 +35,46 @@ pub struct ReportReply {
     /// Set while it is drained.
     #[prost(message, optional, tag = "5")]
     pub remaining: ::core::option::Option<Remaining>,
+    #[prost(message, optional, tag = "6")]
+    pub load: ::core::option::Option<Load>,
+}
+/// How loaded a node is.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Load {
+    /// The share of the last seconds in which its busiest thread ran or waited for a CPU.
+    #[prost(uint32, tag = "1")]
+    pub cpu_percent: u32,
+    /// The share of the last seconds in which its disk was syncing.
+    #[prost(uint32, tag = "2")]
+    pub disk_percent: u32,
+    /// Set while clients have to wait for admission all the time.
+    #[prost(message, optional, tag = "3")]
+    pub overload: ::core::option::Option<Overload>,
+    #[prost(message, repeated, tag = "4")]
+    pub shortages: ::prost::alloc::vec::Vec<Shortage>,
+}
+/// The broker that loads a node most.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Overload {
+    /// 16 bytes, big-endian.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub broker: ::prost::bytes::Bytes,
+    /// "connects", "subscribes" or "publishes".
+    #[prost(string, tag = "2")]
+    pub work: ::prost::alloc::string::String,
+    /// How many clients of all brokers wait at the node.
+    #[prost(uint64, tag = "3")]
+    pub waiting: u64,
+}
+/// A memory budget that is exhausted.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Shortage {
+    /// Its setting is `limits.{part}_mib`.
+    #[prost(string, tag = "1")]
+    pub part: ::prost::alloc::string::String,
+    /// The broker that holds the most. Empty if none holds much.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub broker: ::prost::bytes::Bytes,
 }
 /// What a drained node still has.
 #[derive(Clone, PartialEq, ::prost::Message)]

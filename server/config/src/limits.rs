@@ -51,6 +51,8 @@ pub struct LimitsConfig {
     pub transfers: usize,
     /// `limits.sys_interval`; `None`: off.
     pub sys_interval: Option<Duration>,
+    /// `limits.admission_delay_ms`.
+    pub admission_delay: Duration,
     /// Which of [`FROM_MEMORY`] nobody has set.
     unset: [bool; FROM_MEMORY.len()],
 }
@@ -69,6 +71,7 @@ impl LimitsConfig {
                 0 => None,
                 seconds => Some(Duration::from_secs(seconds)),
             },
+            admission_delay: Duration::from_millis(values.integer("limits.admission_delay_ms")?),
             buffers: bytes("limits.buffer_mib")?,
             clients,
             sessions: if follows_clients { clients.saturating_mul(2) } else { bytes("limits.session_mib")? },

@@ -16,14 +16,14 @@ impl World {
         let machine = self.machine(node);
         let broker = machine.administration()?.metadata.view().find_broker(NAMESPACE, BROKER)?.id;
         let services = machine.workers().into_iter().map(|it| it.services).rfind(|it| it.view().is_in_cell(broker))?;
-        (!self.shape.is_at_home(node) || machine.clock.now() < services.view().serving_until()).then_some(services)
+        (!self.shape.is_at_home(node) || services.view().has_lease(machine.clock.now())).then_some(services)
     }
 
     /// Whether the connection is admitted and open, and its node holds its lease.
     pub fn is_served(&self, conn: Conn) -> bool {
         let it = self.conn(conn);
         let now = self.machine(it.node).clock.now();
-        it.is_up() && it.services.as_ref().is_some_and(|services| now < services.view().serving_until())
+        it.is_up() && it.services.as_ref().is_some_and(|services| services.view().has_lease(now))
     }
 
     /// A connection was admitted. Notes the other open ones of its client.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rookery_base::consensus::BoxFuture;
+use rookery_base::distance::Distance;
 use rookery_base::ids::{BrokerId, GroupId, Incarnation, LogIndex, NodeId, SessionId};
 use rookery_check::history::Node;
 use rookery_cluster::control::{ControlClient, ControlError, Notice, NoticeKind, SharedControl};
@@ -75,8 +76,8 @@ impl ControlClient for Lossy {
         self.inner.notify(to, notices)
     }
 
-    fn round_trip(&self, node: NodeId) -> Duration {
-        self.inner.round_trip(node)
+    fn distance(&self, node: NodeId) -> Distance {
+        self.inner.distance(node)
     }
 
     fn renew(&self, leader: NodeId, renewal: Renewal) -> Answer<'_, Verdict> {

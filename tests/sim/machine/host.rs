@@ -8,6 +8,7 @@ use std::task::{Poll, Waker};
 
 use parking_lot::Mutex;
 use rookery_base::clock::SharedClock;
+use rookery_base::disk::PacedDisk;
 use rookery_base::disk::SharedDisk;
 use rookery_base::ids::GroupId;
 use rookery_base::rng::SystemRng;
@@ -154,6 +155,7 @@ impl Host for SimulatedHost {
             retained,
             home_retained: Mutex::default(),
             homes: (data.join("homes"), settings),
+            paced: PacedDisk::new(disk.clone(), self.clock()),
             disk,
             snapshots: data.join("snapshots"),
             queues: data.join("queues"),

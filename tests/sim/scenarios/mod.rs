@@ -24,6 +24,7 @@ mod r13_retries;
 mod r14_moves;
 mod r15_retained;
 mod r16_wills;
+mod r21_admission;
 mod recovery;
 mod revocations;
 mod sabotage;

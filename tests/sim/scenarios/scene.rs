@@ -48,7 +48,7 @@ pub fn scene_with(limits: &'static [(&str, &str)], change: impl FnOnce(&mut Shap
         let s = Scene(World::new(seed, shape));
         s.net.lock().holds_relays = true;
         let clients =
-            CLIENTS.split(' ').map(str::to_owned).chain((1..=s.shape.nodes).map(|node| format!("last-{node}")));
+            CLIENTS.split(' ').map(str::to_owned).chain((1..=s.shape.nodes.max(3)).map(|node| format!("last-{node}")));
         let clients = clients.collect();
         assert_eq!(s.run_task(async move |world| world.form(limits, clients).await), Some(Ok(())), "{:?}", s.broken);
         if (s.shape.nodes, s.shape.shards) == (3, 1) {

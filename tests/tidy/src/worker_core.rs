@@ -38,6 +38,7 @@ const HANDLERS: &[&str] = &[
     "events",
     "hook",
     "read",
+    "turns",
     "tick",
     "mod",
 ];
@@ -50,6 +51,7 @@ const OWNERS: &[(&str, &str)] = &[
     ("tenants/mod.rs", "Tenants"),
     ("tenants/tenant.rs", "Tenant"),
     ("routes/mod.rs", "Routes"),
+    ("gates/mod.rs", "Gates"),
 ];
 
 /// The lines of all blocks that begin with `start`, without their closing braces.

@@ -13,6 +13,7 @@ use rookery_shard::worker_api::Retained;
 use super::answers::{Answer, Counting, Persisting};
 use super::meter::Meter;
 use super::reads::Reads;
+use super::turns::FirstRequests;
 use crate::core::keys::{RouteIndex, RouteSet, TenantIndex};
 use crate::core::tenants::{Matches, of_session, of_will};
 use crate::core::view::Admitted;
@@ -81,6 +82,7 @@ pub struct Client {
     pub(super) awaits_log: bool,
     /// The size of the will that its shard has.
     will_bytes: u16,
+    first_requests: FirstRequests,
 }
 
 #[derive(Debug, Default)]
@@ -122,6 +124,7 @@ impl Client {
             meter: Meter::default(),
             awaits_log: false,
             will_bytes: 0,
+            first_requests: FirstRequests::default(),
         }
     }
 
@@ -138,6 +141,11 @@ impl Client {
     /// The bytes that the client's session and will take from the broker's memory budget.
     pub fn kept_bytes(&self) -> usize {
         self.durable.map_or(0, |_| of_session(self.id())) + of_will(self.will_bytes())
+    }
+
+    /// The subscriptions that it may make without waiting for a turn.
+    pub fn first_requests(&mut self) -> &mut FirstRequests {
+        &mut self.first_requests
     }
 
     /// Its client ID.

@@ -58,7 +58,7 @@ impl Clients {
             Phase::Greeting(_) => Progress::Greeting,
             Phase::Active(_) => Progress::Active,
             Phase::Closing => Progress::Over,
-            Phase::Authenticating(_) | Phase::Claiming(_) | Phase::Resuming(_) => {
+            Phase::Authenticating(_) | Phase::Queued(_) | Phase::Claiming(_) | Phase::Resuming(_) => {
                 conn.connect().map_or(Progress::Over, |connect| Progress::Connecting(connect.version))
             }
         })
@@ -101,6 +101,7 @@ impl Clients {
         let admitted = match &conn.phase {
             Phase::Closing => return None,
             Phase::Greeting(admitted) => admitted.as_deref(),
+            Phase::Queued(queued) => Some(&queued.admitted),
             Phase::Claiming(claiming) => Some(&claiming.admitted),
             Phase::Authenticating(_) | Phase::Resuming(_) | Phase::Active(_) => conn.client().map(Client::admitted),
         };
@@ -195,7 +196,7 @@ impl Clients {
         let conn = self.conn_mut(key)?;
         match mem::replace(&mut conn.phase, Phase::Closing) {
             Phase::Authenticating(connect) => {
-                (conn.presence, conn.listens) = (None, false);
+                conn.presence = None;
                 let claiming = Claiming { connect, admitted, nonce, will_bytes, since: now };
                 conn.phase = Phase::Claiming(Box::new(claiming));
                 conn.watched = watched;
@@ -337,7 +338,7 @@ impl Clients {
                 let nonce = resuming.client().nonce();
                 (Remains::Resuming(resuming, buffered), nonce)
             }
-            Phase::Greeting(_) | Phase::Authenticating(_) | Phase::Closing => {
+            Phase::Greeting(_) | Phase::Authenticating(_) | Phase::Queued(_) | Phase::Closing => {
                 return Remains::Nothing;
             }
         };

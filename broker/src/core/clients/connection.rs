@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use rookery_base::clock::Moment;
-use rookery_base::ids::Nonce;
+use rookery_base::ids::{Epoch, Nonce};
 use rookery_base::limits::USUAL_PACKET_BYTES;
 
 use super::client::{Client, PENDING_ANSWERS};
@@ -31,7 +31,7 @@ pub(super) struct Conn {
     /// See [`AuthRequest`](crate::core::AuthRequest) for these two.
     pub is_default: bool,
     pub presence: Option<Arc<()>>,
-    /// Set after a long wait for the CONNACK. The worker then reads the socket, to notice if the client hangs up.
+    /// Set if the CONNACK does not come at once. The worker then reads the socket, to notice if the client hangs up.
     pub listens: bool,
     pub transport: Transport,
     /// Whether it comes from inside the node.
@@ -45,7 +45,7 @@ pub(super) struct Conn {
     pub accounted: usize,
     /// Whether it is in `Clients::dirty`.
     pub dirty: bool,
-    /// The route that the client's next publish waits for (R10).
+    /// The route that the client's next packet waits for (R10), or one of the constants that stand in for a route.
     pub blocked_on: Option<RouteIndex>,
     /// Whether the client has sent DISCONNECT, and so expects no more packets.
     pub left: bool,
@@ -71,6 +71,8 @@ pub(super) enum Phase {
     Greeting(Option<Box<Admitted>>),
     /// The token is being checked.
     Authenticating(Box<Connect>),
+    /// The token is valid, and the client waits for its turn (R21).
+    Queued(Box<Queued>),
     /// The claim on the client ID was requested.
     Claiming(Box<Claiming>),
     /// The claim is granted, and the session is being resumed.
@@ -79,6 +81,15 @@ pub(super) enum Phase {
     Active(Box<Client>),
     /// The last bytes are being flushed.
     Closing,
+}
+
+#[derive(Debug)]
+pub(super) struct Queued {
+    pub connect: Box<Connect>,
+    pub admitted: Admitted,
+    pub since: Moment,
+    /// The last epoch of its shard that this node knew at the first tick of the wait.
+    pub epoch: Option<Epoch>,
 }
 
 #[derive(Debug)]
@@ -177,6 +188,7 @@ impl Conn {
     pub fn connect(&self) -> Option<&Connect> {
         match &self.phase {
             Phase::Authenticating(connect) => Some(connect),
+            Phase::Queued(queued) => Some(&queued.connect),
             Phase::Claiming(claiming) => Some(&claiming.connect),
             Phase::Resuming(resuming) => Some(&resuming.connect),
             Phase::Greeting(_) | Phase::Active(_) | Phase::Closing => None,
@@ -188,7 +200,9 @@ impl Conn {
         match &self.phase {
             Phase::Active(client) => Some(client),
             Phase::Resuming(resuming) => Some(&resuming.client),
-            Phase::Greeting(_) | Phase::Authenticating(_) | Phase::Claiming(_) | Phase::Closing => None,
+            Phase::Greeting(_) | Phase::Authenticating(_) | Phase::Queued(_) | Phase::Claiming(_) | Phase::Closing => {
+                None
+            }
         }
     }
 
@@ -208,13 +222,15 @@ impl Conn {
                 let waits = self.blocked_on.is_some() || client.waits();
                 serving && !waits && client.pending_answers() < PENDING_ANSWERS
             }
-            Phase::Authenticating(_) | Phase::Claiming(_) | Phase::Resuming(_) | Phase::Closing => false,
+            Phase::Authenticating(_) | Phase::Queued(_) | Phase::Claiming(_) | Phase::Resuming(_) | Phase::Closing => {
+                false
+            }
         }
     }
 
     /// Whether the worker reads only to notice that the client hangs up. If data comes, it keeps that and stops reading.
     pub fn listens(&self) -> bool {
-        self.listens && matches!(self.phase, Phase::Authenticating(_) | Phase::Claiming(_)) && self.unread.is_empty()
+        self.listens && self.connect().is_some() && self.unread.is_empty()
     }
 
     /// Whether too many answers wait because the client reads too slowly. Then nothing is read from the client.

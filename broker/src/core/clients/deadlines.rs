@@ -13,9 +13,9 @@ use crate::mqtt::session::{Ending, Settings};
 
 /// The driver answers a claim within its time limit. A connection waits a little longer, in case the answer is late.
 const CLAIM_GRACE: Duration = Duration::from_secs(2);
-/// After this wait for a claim, the worker watches whether the client is still there. Not earlier, because a device may
-/// send its packets and close without waiting for an answer.
-const LISTEN_AFTER: Duration = Duration::from_secs(10);
+/// After this wait for a claim or a session, the worker watches whether the client is still there. Not earlier, because a
+/// script may send its CONNECT, shut down its half of the socket, and wait for the answer.
+const LISTEN_AFTER: Duration = Duration::from_secs(1);
 /// The same while its credential is checked, so that no hash is computed and no login server is asked for a client that
 /// has given up.
 const LISTEN_IN_CHECK_AFTER: Duration = Duration::from_millis(250);
@@ -24,6 +24,11 @@ const _: () = assert!(LISTEN_AFTER.as_secs() < CLAIM_TIMEOUT.as_secs());
 const UNREACHABLE: Duration = Duration::from_secs(3600 * 3 / 2);
 /// How much longer than its keep-alive a client may seem silent while the log of its ingest is full, which may be for days.
 const LOG_GRACE: Duration = Duration::from_secs(300);
+
+/// Ends a connection whose credential has expired.
+pub const EXPIRED: Ending = Ending::with(ReasonCode::NOT_AUTHORIZED, "the credential has expired");
+/// Ends a connection that has waited too long for an acknowledgement (R9).
+pub const UNACCEPTED: Ending = Ending::with(ReasonCode::SERVER_BUSY, "another node did not accept a publish in time");
 
 /// How a dead client is found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,6 +63,7 @@ impl Clients {
             let waits_long = match &conn.phase {
                 Phase::Authenticating(_) => now.since(conn.opened) >= LISTEN_IN_CHECK_AFTER,
                 Phase::Claiming(claiming) => now.since(claiming.since) >= LISTEN_AFTER,
+                Phase::Resuming(_) => now.since(conn.opened) >= LISTEN_AFTER,
                 _ => false,
             };
             if waits_long && !std::mem::replace(&mut conn.listens, true) {
@@ -81,6 +87,12 @@ impl Clients {
     }
 }
 
+/// How long a CONNECT may wait for its turn, and then for its claim. If the client has sent more, the end of its socket
+/// cannot be seen, so it may have given up long ago.
+fn longest_wait(conn: &Conn) -> Duration {
+    if conn.unread.is_empty() { CLAIM_TIMEOUT_IN_STORM } else { CLAIM_TIMEOUT }
+}
+
 /// A new reason here must also keep the connection from being marked as idle, or be a time in its mark.
 fn overdue(conn: &Conn, now: Moment, wall: UnixMillis, serving: bool) -> Option<Ending> {
     let client = match &conn.phase {
@@ -93,10 +105,12 @@ fn overdue(conn: &Conn, now: Moment, wall: UnixMillis, serving: bool) -> Option<
             let late = now.since(conn.opened) >= CONNECT_DEADLINE;
             return late.then_some(Ending::with(ReasonCode::MAXIMUM_CONNECT_TIME, "no CONNECT arrived in time"));
         }
+        Phase::Queued(queued) => {
+            let late = now.since(queued.since) >= longest_wait(conn);
+            return late.then_some(Ending::with(ReasonCode::SERVER_BUSY, "too many clients are connecting at once"));
+        }
         Phase::Claiming(claiming) => {
-            // If the client has sent more, the end of its socket cannot be seen. It may have given up long ago.
-            let limit = if conn.unread.is_empty() { CLAIM_TIMEOUT_IN_STORM } else { CLAIM_TIMEOUT };
-            let late = now.since(claiming.since) >= limit + CLAIM_GRACE;
+            let late = now.since(claiming.since) >= longest_wait(conn) + CLAIM_GRACE;
             return late.then_some(Ending::with(ReasonCode::SERVER_UNAVAILABLE, "the cluster did not respond in time"));
         }
         Phase::Resuming(resuming) => {
@@ -108,7 +122,7 @@ fn overdue(conn: &Conn, now: Moment, wall: UnixMillis, serving: bool) -> Option<
         Phase::Active(client) => client,
     };
     if client.admitted().expires.is_some_and(|at| at <= wall) {
-        return Some(Ending::with(ReasonCode::NOT_AUTHORIZED, "the credential has expired"));
+        return Some(EXPIRED);
     }
     // While nothing is read from a client, its pings may be waiting in the socket.
     if conn.wants_read(serving) && client.session().silent_too_long(now) {
@@ -123,5 +137,5 @@ fn overdue(conn: &Conn, now: Moment, wall: UnixMillis, serving: bool) -> Option<
         return Some(Ending::with(ReasonCode::SERVER_BUSY, "this node cannot reach all other nodes"));
     }
     let unanswered = client.session().unanswered_since().is_some_and(|since| now.since(since) >= PUBLISH_TIMEOUT);
-    unanswered.then_some(Ending::with(ReasonCode::SERVER_BUSY, "another node did not accept a publish in time"))
+    unanswered.then_some(UNACCEPTED)
 }

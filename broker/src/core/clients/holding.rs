@@ -27,6 +27,7 @@ impl Clients {
         let (broker, topics) = match &conn.phase {
             Phase::Active(client) => (Some(client.broker()), client.topic_bytes()),
             Phase::Greeting(_) | Phase::Authenticating(_) => (None, 0),
+            Phase::Queued(queued) => (Some(queued.admitted.broker), 0),
             Phase::Claiming(claiming) => (Some(claiming.admitted.broker), 0),
             Phase::Resuming(resuming) => (Some(resuming.client().broker()), 0),
             Phase::Closing => return None,

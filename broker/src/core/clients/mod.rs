@@ -13,6 +13,7 @@ mod output;
 mod reads;
 mod search;
 mod table;
+mod turns;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -28,11 +29,12 @@ pub use self::client::{Client, Durable, Forwarded};
 pub use self::connecting::{Credentials, Progress, Remains};
 use self::connection::{Conn, Phase};
 pub use self::connection::{Resuming, Stage};
-pub use self::deadlines::Watch;
+pub use self::deadlines::{EXPIRED, UNACCEPTED, Watch};
 pub use self::holding::Holding;
 pub use self::output::Skipped;
 use self::table::{Idle, Table};
-use super::keys::{ConnKey, RouteIndex, TenantIndex};
+pub use self::turns::FirstRequests;
+use super::keys::{ConnKey, FOR_TICK, RouteIndex, TenantIndex};
 use super::view::{Admitted, Transport};
 use crate::mqtt::session::{Ending, OutBuffer, Settings};
 
@@ -175,10 +177,11 @@ impl Clients {
         self.table.iter().filter(|(_, conn)| ends(conn)).map(|(_, conn)| conn.key).collect()
     }
 
-    /// The authentication results of all served clients, and of those whose session is being resumed.
+    /// The authentication results of all served clients, and of those that wait for their turn or their session.
     pub fn admitted(&self) -> impl Iterator<Item = (ConnKey, &Admitted)> {
         self.table.iter().filter_map(|(_, conn)| match &conn.phase {
             Phase::Active(client) => Some((conn.key, client.admitted())),
+            Phase::Queued(queued) => Some((conn.key, &queued.admitted)),
             Phase::Resuming(resuming) => Some((conn.key, resuming.client().admitted())),
             _ => None,
         })
@@ -191,6 +194,7 @@ impl Clients {
             let admitted = match &mut conn.phase {
                 Phase::Active(client) => &mut client.admitted,
                 Phase::Resuming(resuming) => &mut resuming.client_mut().admitted,
+                Phase::Queued(queued) => &mut queued.admitted,
                 Phase::Claiming(claiming) => &mut claiming.admitted,
                 Phase::Greeting(_) | Phase::Authenticating(_) | Phase::Closing => return,
             };
@@ -271,6 +275,9 @@ impl Clients {
 
     /// Stops reading from the connection until [`Clients::unblock`] is called for the route.
     pub fn block(&mut self, key: ConnKey, route: RouteIndex) {
+        if route == FOR_TICK {
+            return self.pause(key);
+        }
         if let Some(conn) = self.conn_mut(key) {
             conn.blocked_on = Some(route);
         }
@@ -356,12 +363,12 @@ impl Clients {
 
     /// Frees unused buffers, and marks idle connections. Calls `each` for every client that had no mark, with two numbers of
     /// bytes: buffered for the client, and received from the client but not parsed.
-    pub fn recount(&mut self, mut each: impl FnMut(&Client, usize, usize)) {
+    pub fn recount(&mut self, mut each: impl FnMut(ConnKey, &Client, usize, usize)) {
         self.table.mark_idle(|conn| {
             conn.out.shrink();
             if let Some(client) = conn.client() {
                 let buffered = conn.out.len() + client.session.queued_bytes();
-                each(client, buffered, conn.unread.len());
+                each(conn.key, client, buffered, conn.unread.len());
                 conn.accounted = buffered;
             }
             Idle::of(conn)

@@ -66,7 +66,7 @@ impl Clients {
             Phase::Resuming(it) if is_queued && it.client().session.feed().is_some() => return Err(Skipped::Fed),
             Phase::Active(client) if client.admitted().acl.hides(message.topic) => return Err(Skipped::Forbidden),
             Phase::Active(client) => {
-                if limited && !conn.out.is_empty() {
+                if limited && !takes_at_once(client, &conn.out, message.qos.min(to.qos)) {
                     return Err(Skipped::MemoryLimit);
                 }
                 let outcome = client.session.deliver(now, &mut conn.out, message, to.qos, retain, &to.ids);
@@ -96,7 +96,7 @@ impl Clients {
     pub fn capacity(&self, key: ConnKey, limited: bool, qos: QoS, bytes: usize) -> (Capacity, bool) {
         let Some(conn) = self.conn(key) else { return (Capacity::None, false) };
         match &conn.phase {
-            Phase::Active(_) if limited && !conn.out.is_empty() => (Capacity::None, true),
+            Phase::Active(client) if limited && !takes_at_once(client, &conn.out, qos) => (Capacity::None, true),
             Phase::Active(client) => (client.session.capacity(&conn.out, qos, bytes), true),
             Phase::Resuming(resuming) => (resuming.client().session.capacity_before_connack(qos, bytes), false),
             _ => (Capacity::None, false),
@@ -234,6 +234,13 @@ impl Clients {
             conn.write_within(version, packet, most)
         });
     }
+}
+
+/// Whether a message would go straight to the client's socket. A client that reads but does not acknowledge has no output,
+/// and would still queue it.
+#[cold]
+fn takes_at_once(client: &Client, out: &OutBuffer, qos: QoS) -> bool {
+    out.is_empty() && client.session.capacity(out, qos, 0) == Capacity::Now
 }
 
 /// An acknowledgement in its short form, where the version has one (MQTT 5 §3.4.2.1).

@@ -61,6 +61,7 @@ impl Core {
             will: None,
             watched: None,
             patient: false,
+            epoch_at_arrival: None,
             ownership: Default::default(),
         }));
     }

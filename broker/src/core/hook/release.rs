@@ -4,6 +4,7 @@ use rookery_base::clock::Moment;
 use rookery_base::ids::BrokerId;
 
 use super::{Asked, Author, Held, INVALID};
+use crate::core::gates::Waiting;
 use crate::core::publish::{Obstacle, Origin, STUCK, Source, publish_in};
 use crate::core::routes::Blocked;
 use crate::core::{Core, Effect};
@@ -20,13 +21,21 @@ impl Core {
             let still_blocked = match self.held.blocked(broker) {
                 Some(Blocked::Route(route)) => self.routes.is_crowded(route, broker, now),
                 Some(Blocked::Store) => self.is_behind_store(),
-                Some(Blocked::Shards) | None => false,
+                // They go on when their turn comes.
+                Some(Blocked::Gate(_)) => true,
+                Some(Blocked::Shards | Blocked::Stalled) | None => false,
             };
-            while !still_blocked && let Some(held) = self.held.next_ready(broker) {
-                if let Some((held, on)) = self.publish_held(now, held, out) {
-                    self.held.put_back(held, on);
-                    break;
-                }
+            if !still_blocked {
+                self.publish_ready_of(now, broker, out);
+            }
+        }
+    }
+
+    /// Publishes the broker's messages that may be published, until one has to wait.
+    pub(in crate::core) fn publish_ready_of(&mut self, now: Moment, broker: BrokerId, out: &mut Vec<Effect>) {
+        while let Some(held) = self.held.next_ready(broker) {
+            if let Some((held, on)) = self.publish_held(now, held, out) {
+                return self.held.put_back(held, on);
             }
         }
     }
@@ -82,7 +91,7 @@ impl Core {
         let plan = match self.plan(now, &origin, matches, &message) {
             Ok(plan) => plan,
             Err(Obstacle::Wait(blocked)) => {
-                self.wait_for(blocked);
+                self.wait_for(blocked, held.broker, Waiting::HeldMessages);
                 return Ok(Some(blocked));
             }
             Err(Obstacle::Stuck) => return Err(STUCK),

@@ -9,6 +9,7 @@ use super::{ConnKey, Core, DropReason};
 use crate::core::dropped::Missed;
 use crate::core::hook::{Asked, Author, FULL, Held, HookMessage};
 use crate::core::read::{Fault, Taken};
+use crate::core::routes::Blocked;
 use crate::mqtt::codec::{Forwardable, PayloadFormat, PublishRef, QoS, ReasonCode};
 use crate::mqtt::session::hub::Forwarded;
 use crate::mqtt::session::{Message, Settings, stamp};
@@ -48,16 +49,22 @@ impl Core {
         let (broker, id, jti) = (client.broker(), client.id().clone(), client.admitted().jti.clone());
         let ingest = client.admitted().ingest();
         let owner = client.admitted().ownership.owner;
+        let Some(packet) = encoded(publish, topic, (&settings, &id), super::forwarded(client)) else {
+            self.stats.impossible("a publish that cannot be encoded");
+            return Ok(Taken::Yes);
+        };
+        let has_room = self.held.has_room(broker, packet.len());
+        if !has_room && matches!(self.held.blocked(broker), Some(Blocked::Gate(_))) {
+            // The hook keeps up and the cluster does not, so the client is slowed down like one without a hook.
+            self.clients.pause(key);
+            return Ok(Taken::NotYet);
+        }
         if settings.publishes_per_second > 0
             && let Err(why) = client.may_publish_now(now)
         {
             return self.refuse_publish(now, key, publish, topic, why);
         }
-        let Some(packet) = encoded(publish, topic, (&settings, &id), super::forwarded(client)) else {
-            self.stats.impossible("a publish that cannot be encoded");
-            return Ok(Taken::Yes);
-        };
-        if !self.held.has_room(broker, packet.len()) || self.tenants[tenant].memory_limit().is_some() {
+        if !has_room || self.tenants[tenant].memory_limit().is_some() {
             if publish.qos == QoS::AtMostOnce {
                 self.drop_message(tenant, DropReason::HookBehind, Missed::From(&id), &Message::new(topic, publish));
                 return Ok(Taken::Yes);

@@ -119,7 +119,12 @@ impl Core {
     pub(in crate::core) fn on_accepted(&mut self, from: Holder, through: u64) {
         let Some(route) = self.routes.find(from) else { return };
         let was_congested = self.routes.is_congested(route);
-        let waiters = self.routes.accepted(route, through);
+        if let Some(gate) = self.routes.gate(route) {
+            while let Some((broker, ticket)) = self.routes.take_ticket(route, through) {
+                self.gates.finish(self.clock, gate, broker, ticket);
+            }
+        }
+        let waiters = self.routes.accepted(self.clock, route, through);
         self.accepted(&waiters, matches!(from, Holder::Peer(_)));
         if was_congested && !self.routes.is_congested(route) {
             self.unblock(route);
@@ -198,6 +203,11 @@ impl Core {
 
     pub(in crate::core) fn on_expired(&mut self, holder: Holder) {
         let Some(route) = self.routes.find(holder) else { return };
+        if let Some(gate) = self.routes.gate(route) {
+            for (broker, ticket) in self.routes.take_all_tickets(route) {
+                self.gates.cancel(gate, broker, ticket);
+            }
+        }
         let (waiters, dropped, unaccepted) = self.routes.expired(route);
         self.stats.drop(DropReason::DestinationExpired, dropped);
         self.reroute(route, &unaccepted);

@@ -10,13 +10,14 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use rookery_base::clock::Moment;
-use rookery_base::ids::ClientId;
+use rookery_base::ids::{BrokerId, ClientId};
 use rookery_base::topics::ShareStrategy;
 use rookery_shard::worker_api::{Holder, Owner, Retained};
 use rookery_storage::retained::Time;
 
 use super::append::Shards;
-use crate::core::keys::{FOR_SHARDS, RouteIndex, TenantIndex};
+use crate::core::gates::Waiting;
+use crate::core::keys::{FOR_SHARDS, FOR_TICK, FOR_TURN, RouteIndex, TenantIndex};
 use crate::core::retain::{Publisher, ReplicaRoutes};
 use crate::core::routes::Blocked;
 use crate::core::share::{Chosen, Selection};
@@ -211,6 +212,7 @@ impl Core {
         }
         if plan.may_be_forwarded() || !plan.shards().is_empty() {
             self.check_routes(now, origin, &plan, message)?;
+            self.check_gates(now, origin, &plan, message)?;
         }
         Ok(plan)
     }
@@ -237,8 +239,13 @@ impl Core {
 
     /// A publisher waits. Returns the route that lets it continue.
     #[cold]
-    pub(in crate::core) fn wait_for(&mut self, blocked: Blocked) -> RouteIndex {
+    pub(in crate::core) fn wait_for(&mut self, blocked: Blocked, broker: BrokerId, who: Waiting) -> RouteIndex {
         match blocked {
+            Blocked::Gate(gate) => {
+                self.gates.wait(self.clock, gate, broker, who);
+                FOR_TURN
+            }
+            Blocked::Stalled => FOR_TICK,
             Blocked::Route(route) => {
                 self.routes.pause(route);
                 route
@@ -285,6 +292,9 @@ impl Core {
             let traced = self.traces.are_on().then(|| message.dedup_key.value());
             waiting +=
                 self.append(now, origin, plan, message, Marks { time: retained.as_ref().map(|it| it.time.0), traced });
+        }
+        if plan.may_be_forwarded() || !plan.shards().is_empty() {
+            self.count_at_gates(now, origin, plan, message);
         }
         if self.traces.are_on() {
             self.note_published(tenant, origin.traced.as_deref().unwrap_or_default(), message, matches);

@@ -8,13 +8,15 @@ mod queue;
 mod route;
 pub mod will_name;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::sync::Arc;
+use std::time::Duration;
 
 use rookery_base::clock::Moment;
 use rookery_base::ids::BrokerId;
-use rookery_base::limits::{FANOUT_BYTES, FORWARD_WINDOW_BYTES};
+use rookery_base::limits::{FANOUT_BYTES, FORWARD_WINDOW_BYTES, PUBLISH_TIMEOUT};
+use rookery_base::quota::Ticket;
 use rookery_shard::Handshake;
 use rookery_shard::worker_api::{Holder, Retained};
 
@@ -22,13 +24,18 @@ use self::encoding::Encoder;
 pub use self::queue::Appended;
 use self::route::Route;
 pub use self::route::{Batch, Unaccepted, Waiter};
-use super::keys::{RouteIndex, RouteSet, TO_FANOUT, TO_FULL_QUEUES, TO_SHARD};
+use super::gates::GateId;
+use super::keys::{ConnKey, RouteIndex, RouteSet, TO_FANOUT, TO_FULL_QUEUES, TO_SHARD};
 
 /// Why a message has to wait before it is published.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Blocked {
     /// This route's queue is full.
     Route(RouteIndex),
+    /// This gate has no room (R21).
+    Gate(GateId),
+    /// One of its routes is [stalled](Routes::stalled_for).
+    Stalled,
     /// Its time could be older than that of an acknowledged retained message (R15).
     Store,
     /// The filters of a shard are not known yet.
@@ -94,6 +101,56 @@ impl Routes {
     /// Whether the route has had no credit for longer than publishers wait (R10).
     pub fn is_stuck(&self, route: RouteIndex, now: Moment) -> bool {
         self.at(route).is_stuck(now)
+    }
+
+    /// The gate that publishes pass on their way to the route. Other workers have none: they wait for no disk or network.
+    #[inline]
+    pub fn gate(&self, route: RouteIndex) -> Option<GateId> {
+        match self.holder(route) {
+            Holder::Shard(_) => Some(GateId::Shards),
+            Holder::Peer(_) | Holder::Store => Some(GateId::Route(route)),
+            Holder::Worker(_) | Holder::FullQueues(_) | Holder::Fanout(..) => None,
+        }
+    }
+
+    /// The last publish of `broker` on the route counts at its gate. Returns the ticket for what did not count before.
+    #[inline]
+    pub fn count_at_gate(&mut self, now: Moment, route: RouteIndex, broker: BrokerId) -> Option<Ticket> {
+        self.at_mut(route).count_at_gate(now, broker)
+    }
+
+    /// Takes the ticket of the next batch up to `through`.
+    pub fn take_ticket(&mut self, route: RouteIndex, through: u64) -> Option<(BrokerId, Ticket)> {
+        self.at_mut(route).take_ticket(through)
+    }
+
+    /// Takes all tickets of a route whose destination has ended.
+    pub fn take_all_tickets(&mut self, route: RouteIndex) -> Vec<(BrokerId, Ticket)> {
+        self.at_mut(route).take_all_tickets()
+    }
+
+    /// A route is *stalled* if its destination has accepted nothing for seconds, though it has enough work. Further
+    /// publishes for it stay away from the gate, where they would take the room of those for other shards. Returns how
+    /// long the destination has been silent.
+    #[inline]
+    pub fn stalled_for(&self, route: RouteIndex, now: Moment) -> Option<Duration> {
+        self.at(route).stalled_for(now)
+    }
+
+    /// The publishers that wait only for destinations that are slow, but still accept messages (R9).
+    pub fn publishers_with_progress(&self, now: Moment) -> BTreeSet<ConnKey> {
+        let (moving, silent): (Vec<_>, Vec<_>) =
+            self.all.iter().partition(|it| it.has_progressed(now, PUBLISH_TIMEOUT));
+        let mut publishers: BTreeSet<_> = moving.into_iter().flat_map(Route::publishers).collect();
+        for publisher in silent.into_iter().flat_map(Route::publishers) {
+            publishers.remove(&publisher);
+        }
+        publishers
+    }
+
+    /// This process has not run, so the time until now says nothing about the destinations.
+    pub fn restart_timers(&mut self, now: Moment) {
+        self.all.iter_mut().for_each(|route| route.restart_timers(now));
     }
 
     /// Whether the destination has accepted nothing for a second, and `broker` has used up its share of the queue.
@@ -281,9 +338,9 @@ impl Routes {
     }
 
     /// All batches up to `through` are accepted. Returns their waiters.
-    pub fn accepted(&mut self, route: RouteIndex, through: u64) -> Vec<Waiter> {
+    pub fn accepted(&mut self, now: Moment, route: RouteIndex, through: u64) -> Vec<Waiter> {
         let mut told = Vec::new();
-        self.at_mut(route).accepted(through, |waiter| told.push(waiter));
+        self.at_mut(route).accepted(now, through, |waiter| told.push(waiter));
         told
     }
 

@@ -4,8 +4,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use rookery_base::clock::Moment;
 use rookery_base::ids::BrokerId;
 use rookery_base::limits::{FORWARD_QUANTUM_BYTES, FORWARD_WAITING_BYTES};
+use rookery_base::quota::Ticket;
 use rookery_shard::worker_api::Retained;
 use slab::Slab;
 
@@ -14,6 +16,8 @@ use super::encoding::Encoder;
 
 /// Capacity of the first chunk, bytes. Later chunks begin with the size that the last full one had.
 const CHUNK_BYTES: usize = 512;
+/// What a publish counts at a gate besides its size, bytes. Small messages cost CPU time by their number.
+const PUBLISH_BYTES: usize = 128;
 
 /// Consecutive publishes of one broker, which are sent together.
 #[derive(Debug)]
@@ -26,6 +30,8 @@ pub(super) struct Chunk {
     retained_bytes: usize,
     /// See [`Queues::add_weight`].
     weight: usize,
+    /// What it counts at the route's gate.
+    pub ticket: Ticket,
     /// Told when the chunk is accepted.
     pub waiters: Vec<Waiter>,
     /// Told when the chunk is accepted, or the destination is late.
@@ -75,6 +81,7 @@ impl Chunk {
             retained: Vec::new(),
             retained_bytes: 0,
             weight: 0,
+            ticket: Ticket::default(),
             waiters: Vec::new(),
             brief_waiters: Vec::new(),
             shared: false,
@@ -139,6 +146,17 @@ impl Queues {
             queue.bytes += weight;
             self.bytes += weight;
         }
+    }
+
+    /// The last publish of `broker` counts at the route's gate. Returns the ticket for what did not count before.
+    pub fn count_at_gate(&mut self, now: Moment, broker: BrokerId) -> Option<Ticket> {
+        let chunk = self.queues[*self.by_broker.get(&broker)?].chunks.back_mut()?;
+        Some(chunk.ticket.raise(now, chunk.size() + chunk.count as usize * PUBLISH_BYTES))
+    }
+
+    /// Those who are told when the queued messages are accepted.
+    pub fn waiters(&self) -> impl Iterator<Item = Waiter> {
+        self.queues.iter().flat_map(|(_, queue)| &queue.chunks).flat_map(|chunk| &chunk.waiters).copied()
     }
 
     fn queue(&mut self, broker: BrokerId) -> usize {

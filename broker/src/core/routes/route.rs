@@ -3,16 +3,19 @@
 use std::collections::VecDeque;
 use std::mem;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use rookery_base::clock::Moment;
 use rookery_base::ids::BrokerId;
 use rookery_base::limits::{FORWARD_BATCH_BYTES, FORWARD_WINDOW_BYTES, PUBLISH_TIMEOUT};
+use rookery_base::quota::{STALLED_AFTER, Ticket};
 use rookery_shard::worker_api::{Holder, Retained, Run};
 use rookery_shard::{Handshake, Item};
 
 use super::encoding::Encoder;
 use super::queue::{Appended, Queues};
+use crate::core::gates::PUBLISH_FLOOR;
 use crate::core::keys::ConnKey;
 
 /// A destination is *late* from this tick without an answer on: after 250 to 500 ms.
@@ -97,6 +100,13 @@ pub(super) struct Route {
     waiters: VecDeque<(u64, Waiter)>,
     /// The same for those that do not wait for a destination that is late.
     brief_waiters: VecDeque<(u64, Waiter)>,
+    /// What the batches count at the route's gate, by their numbers, and the sum.
+    tickets: VecDeque<(u64, BrokerId, Ticket)>,
+    ticket_bytes: usize,
+    /// Since when the destination has had batches to accept, and has accepted none.
+    silent_since: Option<Moment>,
+    /// When it last accepted a batch.
+    progressed: Option<Moment>,
     /// Ticks at which a batch was due, since the destination last accepted one.
     unanswered_ticks: u8,
     /// Whether the destination is in another region.
@@ -126,6 +136,10 @@ impl Route {
             outstanding_bytes: 0,
             waiters: VecDeque::new(),
             brief_waiters: VecDeque::new(),
+            tickets: VecDeque::new(),
+            ticket_bytes: 0,
+            silent_since: None,
+            progressed: None,
             unanswered_ticks: 0,
             is_distant: false,
             shared: VecDeque::new(),
@@ -184,6 +198,54 @@ impl Route {
     /// Whether it has had no credit for longer than publishers wait (R10).
     pub fn is_stuck(&self, now: Moment) -> bool {
         self.congested_since.is_some_and(|since| now.since(since) >= PUBLISH_TIMEOUT)
+    }
+
+    /// See [`Queues::count_at_gate`].
+    pub fn count_at_gate(&mut self, now: Moment, broker: BrokerId) -> Option<Ticket> {
+        self.waiting.count_at_gate(now, broker)
+    }
+
+    /// Takes the ticket of the next batch up to `through`.
+    pub fn take_ticket(&mut self, through: u64) -> Option<(BrokerId, Ticket)> {
+        let &(_, broker, ticket) = self.tickets.front().filter(|(seq, ..)| *seq <= through)?;
+        self.tickets.pop_front();
+        self.ticket_bytes -= ticket.amount();
+        Some((broker, ticket))
+    }
+
+    /// Takes all tickets, also those of publishes that are in no batch yet.
+    pub fn take_all_tickets(&mut self) -> Vec<(BrokerId, Ticket)> {
+        while !self.waiting.is_empty() {
+            self.seal();
+        }
+        std::iter::from_fn(|| self.take_ticket(u64::MAX)).collect()
+    }
+
+    /// Whether the destination has accepted a batch in the last `time`.
+    pub fn has_progressed(&self, now: Moment, time: Duration) -> bool {
+        self.progressed.is_some_and(|last| now.since(last) < time)
+    }
+
+    /// See [`super::Routes::stalled_for`].
+    #[inline]
+    pub fn stalled_for(&self, now: Moment) -> Option<Duration> {
+        let since = self.silent_since.filter(|_| self.ticket_bytes >= PUBLISH_FLOOR)?;
+        Some(now.since(since)).filter(|silence| *silence >= STALLED_AFTER)
+    }
+
+    /// This process has not run, so the time until now says nothing about the destination.
+    pub fn restart_timers(&mut self, now: Moment) {
+        self.silent_since = self.silent_since.and(Some(now));
+        self.progressed = Some(now);
+        self.congested_since = self.congested_since.and(Some(now));
+    }
+
+    /// The connections that wait for an acknowledgement until the destination accepts their messages.
+    pub fn publishers(&self) -> impl Iterator<Item = ConnKey> {
+        self.waiters.iter().map(|(_, waiter)| *waiter).chain(self.waiting.waiters()).filter_map(|waiter| match waiter {
+            Waiter::Publisher { conn, .. } | Waiter::Release { conn, .. } => Some(conn),
+            _ => None,
+        })
     }
 
     /// The queued bytes of each broker, without those already in batches.
@@ -257,6 +319,7 @@ impl Route {
             self.seal();
         }
         let bytes = self.pending.front()?.bytes;
+        self.silent_since.get_or_insert(now);
         let counts = !matches!(self.holder, Holder::Peer(_));
         if counts {
             if self.outstanding_bytes > 0 && self.outstanding_bytes + bytes > FORWARD_WINDOW_BYTES {
@@ -295,6 +358,10 @@ impl Route {
         for chunk in chunks {
             self.waiters.extend(chunk.waiters.into_iter().map(|waiter| (seq, waiter)));
             self.brief_waiters.extend(chunk.brief_waiters.into_iter().map(|waiter| (seq, waiter)));
+            if chunk.ticket.amount() > 0 {
+                self.tickets.push_back((seq, chunk.broker, chunk.ticket));
+                self.ticket_bytes += chunk.ticket.amount();
+            }
             let body = chunk.body.into_body().freeze();
             if chunk.shared && matches!(self.holder, Holder::Peer(_)) {
                 let (broker, body, waiters) = (chunk.broker, body.clone(), chunk.shared_waiters);
@@ -318,7 +385,11 @@ impl Route {
     }
 
     /// All batches up to `through` are accepted. Calls `tell` for each of their waiters.
-    pub fn accepted(&mut self, through: u64, mut tell: impl FnMut(Waiter)) {
+    pub fn accepted(&mut self, now: Moment, through: u64, mut tell: impl FnMut(Waiter)) {
+        if through > self.accepted {
+            self.silent_since = (through < self.made()).then_some(now);
+            self.progressed = Some(now);
+        }
         (self.accepted, self.unanswered_ticks) = (self.accepted.max(through), 0);
         while let Some(&(_, bytes)) = self.outstanding.front().filter(|(seq, _)| *seq <= through) {
             self.outstanding.pop_front();

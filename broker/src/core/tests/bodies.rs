@@ -194,3 +194,36 @@ fn small_messages_count_while_their_consumer_is_behind_and_its_broker_is_at_its_
     }
     assert_eq!(pool.total(), 0);
 }
+
+#[test]
+fn a_client_that_blocks_its_brokers_room_is_disconnected_and_one_that_reads_is_not() {
+    let (mut w, pool) = world();
+    let [stuck, reading] = ["stuck", "reading"].map(|client| w.subscribed(client, client, QoS::AtMostOnce));
+    publish(&mut w, [message("stuck", 1)]);
+    w.pass(Duration::from_secs(1));
+    w.pass(crate::core::room::BLOCKS_AT_MOST);
+    assert!(!w.core.closing(stuck), "there is room for others");
+
+    publish(&mut w, [message("reading", 2), message("stuck", 3)]);
+    assert_eq!(pool.room(B), 0);
+    w.pass(Duration::from_secs(1));
+    w.core.outbound(reading).expect("is open").advance(1000);
+    w.pass(crate::core::room::BLOCKS_AT_MOST);
+    assert_eq!([stuck, reading].map(|conn| w.core.closing(conn)), [true, false]);
+}
+
+#[test]
+fn a_client_that_reads_but_does_not_acknowledge_queues_nothing_beyond_the_memory_limit() {
+    let mut w = World::new();
+    let mut connect = Connect::new(Version::V5, "s");
+    connect.properties.receive_maximum = std::num::NonZeroU16::new(1);
+    let (s, _) = w.connecting_as(World::admitted("s"), connect);
+    let effects = w.subscribe(s, "t", QoS::AtLeastOnce);
+    w.perform(effects);
+    let (p, _) = w.connect(Version::V5, "p");
+    w.publish(p, "t", Some(1));
+    assert_eq!(w.sent(s, Version::V5).len(), 3);
+    w.core.set_memory_limit(B, Some(MemoryLimit::Node));
+    w.publish(p, "t", Some(2));
+    assert_eq!(w.core.stats.dropped.get(&DropReason::NodeMemory), Some(&1));
+}

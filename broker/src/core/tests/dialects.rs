@@ -38,8 +38,9 @@ fn a_client_may_publish_only_its_own_state_below_sys() {
 fn a_client_that_overruns_the_receive_maximum_with_retained_messages_is_read_no_further() {
     let mut w = World::new();
     w.peer_wants("t");
-    let conn = w.connect_limited(Settings { strict_receive_maximum: true, ..Settings::default() });
-    let most = Settings::default().receive_maximum;
+    let most = 100;
+    let conn =
+        w.connect_limited(Settings { strict_receive_maximum: true, receive_maximum: most, ..Settings::default() });
     (1..=most).for_each(|n| _ = w.publish(conn, "t", Some(n)));
     assert!(w.core.wants_read(conn));
     let (qos, packet_id) = (QoS::AtLeastOnce, Some(id(most + 1)));

@@ -40,8 +40,8 @@ fn r05_the_claim_of_a_client_that_gives_up_after_a_long_wait_is_abandoned() {
         w.now = w.now + Duration::from_secs(seconds);
         w.step(Input::Tick);
     };
-    wait(&mut w, 9);
-    assert!(!w.core.wants_read(gone), "a device that has closed its socket is still served");
+    wait(&mut w, 0);
+    assert!(!w.core.wants_read(gone), "a script that has shut down its half of the socket is still served");
     w.core.take_dirty(&mut Vec::new());
     wait(&mut w, 1);
     let mut woken = Vec::new();
@@ -52,7 +52,7 @@ fn r05_the_claim_of_a_client_that_gives_up_after_a_long_wait_is_abandoned() {
 
     w.packet(talks, Version::V5, &Packet::Pingreq);
     assert!(!w.core.wants_read(talks));
-    wait(&mut w, 4);
+    wait(&mut w, 13);
     assert!(w.core.closing(talks) && !w.core.closing(waits));
     wait(&mut w, 48);
     assert!(w.core.closing(waits));

@@ -82,16 +82,18 @@ fn broadcasts_to_many_queues_go_to_their_shard_a_few_at_a_time() {
     w.shard_wants(2, "other");
     w.announce(GroupId(1), Holder::Fanout(GroupId(1), 16_384), "all");
     (1..=100).for_each(|packet_id| drop(w.publish(conn, "all", Some(packet_id))));
-    let mut sent = 0;
-    for _ in 0..100 {
-        for effect in w.flush() {
+    let (mut in_flight, mut most) = (0, 0);
+    for through in 1..=10 {
+        for effect in (0..100).flat_map(|_| w.flush()) {
             let Effect::Send { to: Holder::Shard(_), batch } = effect else { continue };
-            sent += batch.runs.iter().map(|run| run.count).sum::<u32>();
+            in_flight += batch.runs.iter().map(|run| run.count).sum::<u32>();
         }
+        most = most.max(in_flight);
+        w.step(Input::Feed(&FeedEvent::Appended { shard: GroupId(1), through }));
+        assert_eq!(w.sent(conn, Version::V5).len(), 1, "a PUBACK does not wait for later broadcasts");
+        in_flight -= 1;
     }
-    assert_eq!(sent, 3, "each takes a little more than a quarter of the window");
-    w.step(Input::Feed(&FeedEvent::Appended { shard: GroupId(1), through: 1 }));
-    assert_eq!(w.sent(conn, Version::V5).len(), 1, "a PUBACK does not wait for later broadcasts");
+    assert_eq!(most, 3, "each takes a little more than a quarter of the window");
 }
 
 fn with_session() -> (World, ConnKey, Nonce) {

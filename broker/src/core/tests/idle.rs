@@ -17,7 +17,7 @@ fn idle_client(w: &mut World, keep_alive: u16, expires: Option<UnixMillis>) -> C
 /// How many clients a tick looks at.
 fn visited(w: &mut World) -> usize {
     let mut count = 0;
-    w.core.clients.recount(|_, _, _| count += 1);
+    w.core.clients.recount(|_, _, _, _| count += 1);
     count
 }
 

@@ -111,6 +111,18 @@ fn a_broker_without_memory_gets_no_new_sessions_but_resumes_its_own() {
 }
 
 #[test]
+fn a_lack_of_memory_is_a_transient_refusal() {
+    let (mut w, _) = world_that_keeps(0);
+    w.view.closes_on_transient = true;
+    w.step(Input::Tick);
+    let (conn, _) =
+        w.connecting_as(World::admitted("c"), Connect { client_id: "c".into(), ..sessions::durable(false) });
+    assert!(w.core.closing(conn));
+    assert_eq!(w.sent(conn, Version::V5), []);
+    assert_eq!(Vec::from_iter(w.core.stats.clients_refused.clone()), [(0x97, 1)]);
+}
+
+#[test]
 fn large_wills_count_until_their_clients_are_gone() {
     let (mut w, budgets) = world_that_keeps(200_000);
     let mut connect = |client: &str| {

@@ -84,6 +84,9 @@ impl ShardState {
         self.count(claim.by.incarnation);
         let session = self.attach(&key, &claim, epoch);
         let answer = self.answer(&key, Held { claim, epoch }, session);
+        if self.waits_for_wills(&key, epoch) {
+            self.awaited_wills.insert(key.clone());
+        }
         self.records.insert(key, Box::new(Record::new(claim, epoch)));
         answer
     }

@@ -38,13 +38,14 @@ impl ShardState {
         self.discount(old.incarnation);
         self.events.released(old, record.held.epoch);
         self.detach(key, old, record.held.epoch, leave);
-        let Some(claim) = record.waiting.take().map(|claim| *claim) else { return };
+        let Some(claim) = record.waiting.take().map(|claim| *claim) else { return self.note_awaited_wills(key) };
         self.recount(key.broker, |tally| tally.waiting -= 1);
         let epoch = self.next_epoch();
         record.lost(old);
         record.held = Held { claim, epoch };
         self.records.insert(key.clone(), record);
         let session = self.attach(key, &claim, epoch);
+        self.note_awaited_wills(key);
         if !self.waits_for_wills(key, epoch) {
             out.push(Effect::Grant { key: key.clone(), to: claim.by, epoch, session });
         }

@@ -89,6 +89,7 @@ impl ShardState {
         let (key, epoch) = name;
         self.count_memory(key.broker, 0, footprint::of_will(message.len()));
         self.recount(key.broker, |tally| tally.wills -= 1);
+        self.note_awaited_wills(&key);
         let Some(held) = self.records.get(&key).map(|record| record.held) else { return };
         if self.level >= Level::ORDERED_WILLS && epoch < held.epoch && !self.waits_for_wills(&key, held.epoch) {
             let (to, session) = (held.claim.by, self.granted_session(&key, held.claim.by));
@@ -102,6 +103,16 @@ impl ShardState {
     pub(crate) fn waits_for_wills(&self, key: &ClaimKey, epoch: Epoch) -> bool {
         let earlier = (key.clone(), Epoch(0))..(key.clone(), epoch);
         self.level >= Level::ORDERED_WILLS && !self.firing.is_empty() && self.firing.range(earlier).next().is_some()
+    }
+
+    /// Brings `awaited_wills` up to date after the client's claim or wills have changed.
+    pub(crate) fn note_awaited_wills(&mut self, key: &ClaimKey) {
+        let held = Some(key).filter(|_| !self.firing.is_empty()).and_then(|key| self.records.get(key));
+        if held.is_some_and(|record| self.waits_for_wills(key, record.held.epoch)) {
+            self.awaited_wills.insert(key.clone());
+        } else if self.awaited_wills.contains(key) {
+            self.awaited_wills.remove(key);
+        }
     }
 
     /// Shard time at which the next timer is due.

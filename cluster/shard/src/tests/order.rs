@@ -144,3 +144,20 @@ fn replicas_of_the_first_release_grant_at_once_and_so_do_all_beside_them() {
     assert_eq!(shard.published(1), []);
     assert_eq!(shard.0.snapshot()[0], 4, "the first release reads version 4");
 }
+
+#[test]
+fn the_leader_sees_for_which_wills_a_connection_waits() {
+    let mut shard = Shard::at(Level::ORDERED_WILLS);
+    let is_awaited = |shard: &Shard| shard.0.view().awaited_wills.contains(&key());
+    shard.claim(A, true, 0);
+    shard.release(A, 1, LOST);
+    assert!(!is_awaited(&shard));
+    shard.claim(B, true, 0);
+    assert!(is_awaited(&shard));
+    shard.release(B, 2, Leave::NEVER_SERVED);
+    assert!(!is_awaited(&shard), "the connection has left");
+    shard.claim(C, true, 0);
+    assert!(is_awaited(&shard));
+    shard.published(1);
+    assert!(!is_awaited(&shard));
+}

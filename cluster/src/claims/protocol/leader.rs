@@ -125,6 +125,11 @@ impl Leader {
         self.stats
     }
 
+    /// Takes note of the longest round trip to another node.
+    pub fn measured(&mut self, round_trip: Duration) {
+        self.wills.measured(round_trip);
+    }
+
     /// Shards that this node leads have applied commands.
     pub fn shards_changed(&mut self, now: Moment, updates: Vec<ShardUpdate>, meta: &impl Metadata) -> Vec<Action> {
         self.next_check = self.next_check.min(now.next(CLAIM_RESEND));
@@ -197,7 +202,7 @@ impl Leader {
         meta: &impl Metadata,
         actions: &mut Vec<Action>,
     ) {
-        let due = self.wills.due(group, view);
+        let due = self.wills.due(now, group, view);
         if !due.is_empty() {
             actions.push(Action::ReadWills(group, due));
         }

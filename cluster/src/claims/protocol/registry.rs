@@ -154,19 +154,8 @@ impl Registry {
     /// A connection claims its client ID. `incarnation` is this node's own.
     pub fn claim(&mut self, now: Moment, incarnation: Option<Incarnation>, request: ClaimRequest) -> Vec<Action> {
         self.stats.claims += 1;
-        let ClaimRequest {
-            broker,
-            client,
-            nonce,
-            worker,
-            clean_start,
-            session_expiry,
-            will,
-            watched,
-            patient,
-            ownership,
-        } = request;
-        let key = ClaimKey { broker, client };
+        let ClaimRequest { broker, nonce, worker, .. } = request;
+        let key = ClaimKey { broker, client: request.client.clone() };
         let Some(incarnation) = incarnation else {
             return vec![post_refusal(key, nonce, worker, ClaimRefusal::Unavailable)];
         };
@@ -174,7 +163,10 @@ impl Registry {
             return Vec::new();
         }
         let by = Claimant { incarnation, nonce };
-        let can_rest = will.is_none() && watched.is_none() && session_expiry == 0 && ownership.owner.is_none();
+        let can_rest = request.will.is_none()
+            && request.watched.is_none()
+            && request.session_expiry == 0
+            && request.ownership.owner.is_none();
         if can_rest && let Some(grant) = self.resting.take(&key, incarnation) {
             return vec![self.reuse(key, by, worker, grant)];
         }
@@ -184,7 +176,7 @@ impl Registry {
         }
         let rested = self.resting.take(&key, incarnation);
         let release = rested.and_then(|grant| self.release_rested(key.clone(), grant, Urgency::Now));
-        let claim = Box::new(PendingClaim::new(now, clean_start, session_expiry, will, watched, patient, ownership));
+        let claim = Box::new(PendingClaim::new(now, request));
         self.pending.add(broker, nonce, claim.timer());
         let claim = Claim::Pending(claim);
         self.connections.insert(nonce, Connection { key, by, worker, claim, can_rest, resumption: None }.into());

@@ -142,7 +142,13 @@ impl<W> Stream<W> {
         Ok(waiters)
     }
 
-    /// Queues a proposal. `applied` is the last epoch of the shard that this node has applied.
+    /// The last epoch in an outcome from this shard.
+    pub fn heard(&self) -> Epoch {
+        self.heard
+    }
+
+    /// Queues a proposal. `applied` is the last epoch of the shard that this node has applied. A claim with the epoch 0 gets
+    /// the last one that this node knows.
     ///
     /// # Errors
     /// The proposal is too large, or the queue is full. `waiter` is dropped.
@@ -157,7 +163,7 @@ impl<W> Stream<W> {
         if bytes_of(&proposal) > MAX_COMMAND_BYTES - PROPOSAL_OVERHEAD {
             return Err(ProposeError::TooLarge);
         }
-        if let Some(heard) = proposal.heard_mut() {
+        if let Some(heard) = proposal.heard_mut().filter(|heard| **heard == Epoch(0)) {
             *heard = self.heard.max(applied);
         }
         let ticket = self.outbox.push(proposal, waiter).map_err(|_| ProposeError::Unavailable)?;

@@ -96,7 +96,7 @@ impl Lease {
         let mut asks = FuturesUnordered::new();
         let mut leader = self.0.consensus.status(self.0.group).leader;
         loop {
-            holder.measured(leader.map_or(Duration::ZERO, |leader| self.0.control.round_trip(leader)));
+            holder.measured(leader.map_or(Duration::ZERO, |leader| self.0.control.distance(leader).round_trip));
             let now = self.0.clock.now();
             let wait = if holder.next_ask() <= now { Duration::ZERO } else { holder.next_ask().lazily().since(now) };
             tokio::select! {
@@ -243,11 +243,10 @@ impl Lease {
         let mut status = self.0.status.subscribe();
         loop {
             if status.borrow_and_update().held {
-                let left = self.serving_until().since(self.0.clock.now());
-                if left.is_zero() {
-                    self.lapsed();
-                } else {
-                    tokio::time::sleep(left).await;
+                match self.serving_until().since(self.0.clock.now()) {
+                    Duration::ZERO if self.is_uncontested() => tokio::time::sleep(RETRY).await,
+                    Duration::ZERO => self.lapsed(),
+                    left => tokio::time::sleep(left).await,
                 }
             } else if status.changed().await.is_err() {
                 return;

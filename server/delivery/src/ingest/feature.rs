@@ -192,10 +192,7 @@ impl IngestPort for IngestFeature {
 
     fn serves(&self) -> bool {
         let Context { clock, lease, .. } = &*self.context;
-        self.running
-            .read()
-            .as_ref()
-            .is_some_and(|(incarnation, _)| clock.now() < lease.serving_until_as(Some(*incarnation)))
+        self.running.read().as_ref().is_some_and(|(incarnation, _)| lease.is_held_as(Some(*incarnation), clock.now()))
     }
 
     fn rebuild(&self, node: NodeId, order: RebuildOrder) -> BoxFuture<'_, Result<(), String>> {

@@ -1,5 +1,6 @@
 //! Turns the counters of a node's parts into metrics.
 
+mod load;
 mod memory;
 pub mod queues;
 pub mod sys_topics;
@@ -18,6 +19,7 @@ use rookery_net::TlsPeerChannels;
 use rookery_storage::retained::store::Store;
 use rookery_telemetry::Page;
 
+pub use self::load::load;
 pub use self::memory::budgets;
 
 /// Every reason is reported from 0 on. Prometheus sees no increase in a counter that appears with its first value.
@@ -144,7 +146,7 @@ fn workers(serving: &ServingStats, page: &mut Page) {
     );
     page.counter(
         "rookery_publishers_paused_total",
-        "Times that reading from a publisher paused because its broker had used up its share of a destination's queue.",
+        "Times that reading from a publisher paused for admission, or because a destination's queue was full.",
         sum(|s| s.publishers_paused),
     );
     page.counter(

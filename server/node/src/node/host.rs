@@ -2,10 +2,12 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use rookery_admin::api::Service;
 use rookery_base::clock::{SharedClock, SystemClock};
 use rookery_base::rng::SystemRng;
+use rookery_base::thread_times::{self, ThreadTimes};
 use rookery_base::threads::Threads;
 use rookery_broker::{Mailbox, Worker, WorkerConfig};
 use rookery_cluster::control::SharedControl;
@@ -48,6 +50,12 @@ pub trait Host: Send + Sync + 'static {
     /// # Errors
     /// A log is damaged, or the disk fails.
     fn stores(&self, config: &Config) -> Result<Arc<Stores>, LogOpenError>;
+
+    /// For each thread of the process, how long it has run or waited for a CPU. Empty if that is not known, or if the
+    /// process has hardly run since `cpu_time`, which the call brings up to date.
+    fn thread_times(&self, _cpu_time: &mut Duration) -> ThreadTimes {
+        ThreadTimes::new()
+    }
 
     /// Sees each replica before it starts, and may change its settings.
     fn replica(&self, config: GroupConfig) -> GroupConfig {
@@ -95,6 +103,10 @@ impl Host for ThisMachine {
 
     fn threads(&self, name: &'static str, count: usize) -> io::Result<Threads> {
         Threads::start(name, count)
+    }
+
+    fn thread_times(&self, cpu_time: &mut Duration) -> ThreadTimes {
+        thread_times::read_if_busy(cpu_time)
     }
 
     fn worker(&self, config: WorkerConfig) -> io::Result<Worker> {

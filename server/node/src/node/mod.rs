@@ -23,6 +23,7 @@ mod history;
 mod home_cell;
 mod host;
 mod incarnation;
+mod load;
 mod local;
 mod migrate;
 mod monitoring;

@@ -94,6 +94,7 @@ pub struct Parts {
     pub node: NodeId,
     pub workers: usize,
     pub sys_interval: Option<Duration>,
+    pub admission_delay: Duration,
     pub clock: SharedClock,
     pub consensus: SharedConsensus,
     pub shard_threads: Handle,
@@ -158,7 +159,7 @@ impl NodeServices {
 
     /// Whether they do, and the lease is held.
     pub fn serves(&self) -> bool {
-        self.is_open() && self.clock.now() < self.serving_until()
+        self.is_open() && self.has_lease(self.clock.now())
     }
 
     /// The incarnation under which the workers serve, once it has begun.

@@ -37,7 +37,7 @@ use super::home_cell::Contact;
 use super::monitoring::NodeHealth;
 use super::peer_port::PeerPort;
 use super::services::Parts;
-use super::{Administration, Host, Node, answers, drain, follow, history, local, migrate, recovery};
+use super::{Administration, Host, Node, answers, drain, follow, history, load, local, migrate, recovery};
 use crate::features::Features;
 use crate::homes::{self};
 use crate::housekeeping::{expired_passwords, retired_keys};
@@ -92,7 +92,7 @@ impl Node {
             node: files.node,
             peers: shared_peers.clone(),
             shard_threads: shard_threads.handle(),
-            disk: stores.disk.clone(),
+            disk: stores.paced.background(),
             snapshots: stores.snapshots.clone(),
             clock: clock.clone(),
             rng: rng.clone(),
@@ -165,6 +165,7 @@ impl Node {
             node: files.node,
             workers: config.node.workers,
             sys_interval: config.limits.sys_interval,
+            admission_delay: config.limits.admission_delay,
             clock: clock.clone(),
             consensus: consensus.clone(),
             shard_threads: shard_threads.handle(),
@@ -261,6 +262,7 @@ impl Node {
         };
         tasks.spawn(drain::follow(admin.clone()));
         tasks.spawn(history::record(admin.clone()));
+        tasks.spawn(load::watch(admin.clone(), host.clone(), stores.paced.clone()));
         tasks.spawn(recovery::follow(files.node, metadata.clone(), groups.clone()));
         keep_certificate(&mut tasks, config, tls, &authority);
         tasks.spawn(latency_warning::watch(files.node, metadata.clone(), peers.distances()));

@@ -10,6 +10,7 @@ use rookery_base::clock::{Moment, SharedClock};
 use rookery_base::ids::{Incarnation, NodeId};
 use rookery_base::names::named;
 use rookery_cluster::join::AddressExchange;
+use rookery_cluster::join::load::Load;
 use rookery_cluster::join::reach::{self, BrokenLink, CallBack, Fault, Remaining, Report};
 use rookery_cluster::leases::driver::Lease;
 use rookery_metadata::{Metadata, State};
@@ -45,6 +46,7 @@ pub struct Found {
     complaint: Option<String>,
     silent: Silent,
     remaining: Option<Remaining>,
+    load: Load,
 }
 
 impl Links {
@@ -68,7 +70,17 @@ impl Links {
             disk_hangs: self.shards.disk_hangs(),
             ports_closed,
             remaining,
+            load: self.load(),
         }
+    }
+
+    /// What has loaded this node in the last seconds.
+    pub fn load(&self) -> Load {
+        self.found.lock().load.clone()
+    }
+
+    pub fn set_load(&self, load: Load) {
+        self.found.lock().load = load;
     }
 
     /// What this node still has, while its workers send clients elsewhere.

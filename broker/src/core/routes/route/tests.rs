@@ -30,7 +30,7 @@ fn a_turn_makes_one_batch_and_acceptance_frees_in_order() {
     d.await_appended(appended, publisher(8), false);
     assert_eq!(d.next(Moment::default()).map(|batch| batch.seq), Some(2));
     let mut done = Vec::new();
-    d.accepted(1, |waiter| done.push(waiter));
+    d.accepted(Moment::default(), 1, |waiter| done.push(waiter));
     assert_eq!(done, [publisher(7)]);
 }
 
@@ -89,7 +89,7 @@ fn what_another_broker_publishes_during_congestion_is_in_the_next_batch() {
     let next = d.next(now).expect("sealed");
     assert!(next.runs.contains(&run(quiet, 1, b"q")), "{next:?}");
     let mut done = Vec::new();
-    d.accepted(2, |waiter| done.push(waiter));
+    d.accepted(Moment::default(), 2, |waiter| done.push(waiter));
     assert_eq!(done, [publisher(9)]);
 }
 
@@ -120,7 +120,7 @@ fn a_sibling_gets_no_more_than_its_window() {
     }
     assert_eq!(sent, 4);
     assert!(d.is_congested());
-    d.accepted(2, |_| {});
+    d.accepted(Moment::default(), 2, |_| {});
     assert_eq!(d.next(now).map(|b| b.seq), Some(5));
 }
 
@@ -139,9 +139,9 @@ fn it_is_drained_once_all_that_came_of_the_broker_is_accepted() {
     assert!(d.await_all(BrokerId(2), Waiter::Claim(9)), "as above: batches are all brokers'");
     assert_eq!(d.next(now).map(|batch| batch.seq), Some(2));
     let mut done = Vec::new();
-    d.accepted(1, |waiter| done.push(waiter));
+    d.accepted(Moment::default(), 1, |waiter| done.push(waiter));
     assert_eq!(done, [7, 9].map(Waiter::Claim));
-    d.accepted(2, |waiter| done.push(waiter));
+    d.accepted(Moment::default(), 2, |waiter| done.push(waiter));
     assert_eq!(done, [7, 9, 8].map(Waiter::Claim));
     assert!(!d.await_all(B, claim));
     put(&mut d, b"c");

@@ -142,3 +142,42 @@ fn a_shard_forgets_a_deleted_broker_part_by_part() {
     assert_eq!(leader.broker_forgotten(true, &led(&view)), None);
     assert_eq!(check(&mut leader, 20_000, &view, &meta), []);
 }
+
+#[test]
+fn a_node_whose_other_claims_are_committed_is_slow_and_not_stuck() {
+    let (mut leader, meta, mut view) = (Leader::default(), Meta::default(), ShardView::default());
+    let (holder, next) =
+        (Claimant { incarnation: OTHER, nonce: Nonce(7) }, Claimant { incarnation: OWN, nonce: Nonce(8) });
+    view.pending.insert(key(), Revocation { holder, epoch: Epoch(5), next, has_stopped: false });
+    let is_reported = |second: &u64| {
+        view.incarnations.insert(OTHER, 1 + second / 5);
+        check(&mut leader, second * 1000, &view, &meta).contains(&Action::ReportStuck(SHARD, OTHER))
+    };
+    assert_eq!((0..100).find(is_reported), Some(60));
+}
+
+/// The clients of the wills that `actions` begin to publish.
+fn begun(leader: &Leader, actions: &[Action]) -> Vec<ClaimKey> {
+    let tokens =
+        actions.iter().flat_map(|action| if let Action::ReadWills(_, wills) = action { &wills[..] } else { &[] });
+    tokens.filter_map(|token| Some(leader.wills.name(*token)?.1)).collect()
+}
+
+#[test]
+fn wills_are_paced_for_each_broker_unless_a_connection_waits_for_them() {
+    let (mut leader, meta, mut view) = (Leader::default(), Meta::default(), ShardView::default());
+    let device = |broker, n: u32| ClaimKey { broker: BrokerId(broker), client: format!("{n:04}").into() };
+    for key in (0..2000).map(|n| device(1, n)).chain([device(2, 0)]) {
+        view.firing.insert((key, Epoch(1)), Bytes::new());
+    }
+    let actions = check(&mut leader, 250, &view, &meta);
+    assert_eq!(begun(&leader, &actions), Vec::from_iter((0..16).map(|n| device(1, n)).chain([device(2, 0)])));
+
+    view.awaited_wills.insert(device(1, 1999));
+    let actions = check(&mut leader, 500, &view, &meta);
+    assert_eq!(begun(&leader, &actions), [device(1, 1999)]);
+
+    view.firing.remove(&(device(1, 0), Epoch(1)));
+    let actions = check(&mut leader, 750, &view, &meta);
+    assert_eq!(begun(&leader, &actions), [device(1, 16), device(1, 17)]);
+}

@@ -1,8 +1,12 @@
 //! A shard's leader gives due wills to the workers of its node to publish (R16).
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use rookery_base::ids::{Epoch, GroupId};
+use rookery_base::clock::Moment;
+use rookery_base::ids::{BrokerId, Epoch, GroupId};
+use rookery_base::limits::ADMISSION_DELAY;
+use rookery_base::quota::{Ticket, Window};
 use rookery_shard::{ClaimKey, Proposal, ShardView};
 use rookery_storage::retained::Time;
 
@@ -10,6 +14,10 @@ use super::Action;
 
 /// Wills that may be in progress at a time, of all shards. The others wait in their shards.
 const MAX_IN_PROGRESS: usize = 1024;
+/// Wills of one broker that may always be in progress. Beyond that, admission control paces them (R21).
+const FLOOR: usize = 16;
+/// A will takes up to so many steps, each with a delay like that of a publish.
+const STEPS: u32 = 4;
 
 /// Identifies a will: its shard, the client, and the epoch of the connection that left it.
 pub type Name = (GroupId, ClaimKey, Epoch);
@@ -22,6 +30,12 @@ pub struct Wills {
     tokens: BTreeMap<Name, u64>,
     /// How many are in [`Phase::Confirmed`].
     confirmed: usize,
+    /// Only for brokers with wills in progress, or recently published.
+    windows: BTreeMap<BrokerId, Window>,
+    /// The wills in progress that count in those windows.
+    tickets: BTreeMap<u64, Ticket>,
+    /// The longest round trip to another node.
+    round_trip: Duration,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,27 +55,82 @@ enum Phase {
 impl Wills {
     /// Starts to publish wills of `group` that are due, and returns their tokens. Removes those that the shard does not
     /// have any more.
-    pub fn due(&mut self, group: GroupId, view: &ShardView) -> Vec<u64> {
-        self.retain(|(of, key, epoch)| *of != group || view.firing.contains_key(&(key.clone(), *epoch)));
-        let mut due = Vec::new();
-        for (key, epoch) in view.firing.keys() {
-            if self.by_token.len() - self.confirmed >= MAX_IN_PROGRESS {
-                break;
-            }
-            let name = (group, key.clone(), *epoch);
-            if !self.tokens.contains_key(&name) {
-                self.last_token += 1;
-                self.by_token.insert(self.last_token, (name.clone(), Phase::Publishing));
-                self.tokens.insert(name, self.last_token);
-                due.push(self.last_token);
+    pub fn due(&mut self, now: Moment, group: GroupId, view: &ShardView) -> Vec<u64> {
+        self.remove_published(now, group, view);
+        let before = self.last_token;
+        // A connection waits for these, and has passed admission control itself.
+        for key in &view.awaited_wills {
+            for (key, epoch) in
+                view.firing.range((key.clone(), Epoch(0))..=(key.clone(), Epoch(u64::MAX))).map(|it| it.0)
+            {
+                self.start((group, key.clone(), *epoch));
             }
         }
-        due
+        let mut next = view.firing.get_min().map(|((key, _), _)| key.broker);
+        while let Some(broker) = next.filter(|_| self.has_room()) {
+            self.start_paced(now, group, view, broker);
+            let later = broker.0.checked_add(1).and_then(|id| view.firing.range(first_of(BrokerId(id))..).next());
+            next = later.map(|((key, _), _)| key.broker);
+        }
+        (before + 1..=self.last_token).collect()
+    }
+
+    fn remove_published(&mut self, now: Moment, group: GroupId, view: &ShardView) {
+        let is_published = |(of, key, epoch): &Name| *of == group && !view.firing.contains_key(&(key.clone(), *epoch));
+        let published = self.by_token.iter().filter(|(_, (name, _))| is_published(name));
+        for (token, broker) in Vec::from_iter(published.map(|(token, ((_, key, _), _))| (*token, key.broker))) {
+            if let Some((ticket, window)) = self.tickets.remove(&token).zip(self.windows.get_mut(&broker)) {
+                window.finish(now, ticket);
+            }
+            self.remove(token);
+        }
+        let target = STEPS * (ADMISSION_DELAY + 2 * self.round_trip);
+        self.windows.retain(|_, window| {
+            window.expire(now, target);
+            !window.is_unused()
+        });
+    }
+
+    /// Starts as many of the broker's wills as its window has room for.
+    fn start_paced(&mut self, now: Moment, group: GroupId, view: &ShardView, broker: BrokerId) {
+        let wills = view.firing.range(first_of(broker)..).map(|(name, _)| name);
+        for (key, epoch) in wills.take_while(|(key, _)| key.broker == broker) {
+            if !self.has_room() || self.windows.get(&broker).is_some_and(|window| !window.has_room()) {
+                return;
+            }
+            if let Some(token) = self.start((group, key.clone(), *epoch)) {
+                let ticket = Ticket::new(now, 1);
+                self.windows.entry(broker).or_insert_with(|| Window::new(FLOOR)).begin(ticket);
+                self.tickets.insert(token, ticket);
+            }
+        }
+    }
+
+    fn has_room(&self) -> bool {
+        self.by_token.len() - self.confirmed < MAX_IN_PROGRESS
+    }
+
+    /// Returns the will's token, unless it is in progress already or has to wait.
+    fn start(&mut self, name: Name) -> Option<u64> {
+        if !self.has_room() || self.tokens.contains_key(&name) {
+            return None;
+        }
+        self.last_token += 1;
+        self.by_token.insert(self.last_token, (name.clone(), Phase::Publishing));
+        self.tokens.insert(name, self.last_token);
+        Some(self.last_token)
+    }
+
+    /// Takes note of the longest round trip to another node.
+    pub fn measured(&mut self, round_trip: Duration) {
+        self.round_trip = round_trip;
     }
 
     /// Removes the wills of shards that this node does not lead any more. Their new leaders publish them.
     pub fn retain_led(&mut self, leads: impl Fn(GroupId) -> bool) {
-        self.retain(|(group, ..)| leads(*group));
+        let gone = self.by_token.iter().filter(|(_, ((group, ..), _))| !leads(*group));
+        let gone: Vec<u64> = gone.map(|(token, _)| *token).collect();
+        gone.into_iter().for_each(|token| self.remove(token));
     }
 
     /// The name of a will in progress.
@@ -113,6 +182,9 @@ impl Wills {
     /// Removes a will. If its shard still has it, [`Wills::due`] starts again.
     pub fn remove(&mut self, token: u64) {
         if let Some((name, phase)) = self.by_token.remove(&token) {
+            if let Some((ticket, window)) = self.tickets.remove(&token).zip(self.windows.get_mut(&name.1.broker)) {
+                window.cancel(ticket);
+            }
             self.tokens.remove(&name);
             self.confirmed -= usize::from(phase == Phase::Confirmed);
         }
@@ -125,10 +197,9 @@ impl Wills {
             *phase = to;
         }
     }
+}
 
-    fn retain(&mut self, keep: impl Fn(&Name) -> bool) {
-        let gone = self.by_token.iter().filter(|(_, (name, _))| !keep(name));
-        let gone: Vec<u64> = gone.map(|(token, _)| *token).collect();
-        gone.into_iter().for_each(|token| self.remove(token));
-    }
+/// Comes before all wills of the broker.
+fn first_of(broker: BrokerId) -> (ClaimKey, Epoch) {
+    (ClaimKey { broker, client: "".into() }, Epoch(0))
 }

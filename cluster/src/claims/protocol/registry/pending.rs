@@ -8,7 +8,7 @@ use rookery_base::clock::Moment;
 use rookery_base::consensus::ProposeError;
 use rookery_base::ids::{BrokerId, Epoch, GroupId, Nonce};
 use rookery_base::limits::{CLAIM_RESEND, CLAIM_TIMEOUT, CLAIM_TIMEOUT_IN_STORM};
-use rookery_shard::worker_api::{ClaimRefusal, ClaimWill, Ownership};
+use rookery_shard::worker_api::{ClaimRefusal, ClaimRequest, ClaimWill, Ownership};
 use rookery_shard::{ClaimKey, Claimant, Outcome, Proposal, Refusal, Ticket, Will};
 use tracing::{debug, error};
 
@@ -40,6 +40,8 @@ pub struct PendingClaim {
     since: Moment,
     /// See [`rookery_shard::worker_api::ClaimRequest::patient`].
     patient: bool,
+    /// See [`ClaimRequest::epoch_at_arrival`].
+    epoch_at_arrival: Option<Epoch>,
     /// When it times out.
     deadline: Moment,
     phase: Phase,
@@ -58,26 +60,19 @@ enum Phase {
 
 impl PendingClaim {
     /// A claim that is about to be proposed.
-    pub fn new(
-        now: Moment,
-        clean_start: bool,
-        session_expiry: u32,
-        will: Option<ClaimWill>,
-        watched: Option<Bytes>,
-        patient: bool,
-        ownership: Ownership,
-    ) -> Self {
-        let will = will.map(|ClaimWill { message, delay }| Will { message, delay });
-        let (deadline, phase) = (now + CLAIM_TIMEOUT, Phase::Proposed(None));
+    pub fn new(now: Moment, request: ClaimRequest) -> Self {
+        let ClaimRequest { clean_start, session_expiry, will, watched, patient, epoch_at_arrival, ownership, .. } =
+            request;
         Self {
             clean_start,
             session_expiry,
-            will,
+            will: will.map(|ClaimWill { message, delay }| Will { message, delay }),
             watched,
             since: now,
             patient,
-            deadline,
-            phase,
+            epoch_at_arrival,
+            deadline: now + CLAIM_TIMEOUT,
+            phase: Phase::Proposed(None),
             in_shard: false,
             ownership,
         }
@@ -85,8 +80,8 @@ impl PendingClaim {
 
     fn proposal(&self, key: ClaimKey, nonce: Nonce) -> Proposal {
         let (clean_start, session_expiry, will) = (self.clean_start, self.session_expiry, self.will.clone());
-        // The stream fills in the epoch.
-        let heard = Epoch(0);
+        // The stream fills in the current epoch for 0.
+        let heard = self.epoch_at_arrival.map_or(Epoch(0), |epoch| epoch.max(Epoch(1)));
         let ownership = self.ownership;
         match self.watched.clone() {
             connection if ownership != Ownership::default() => {
@@ -141,7 +136,8 @@ impl Registry {
     /// Another connection has got the client ID since `by` claimed it. After a long wait, that is most likely the same
     /// client, which has given up here. So only a recent claim tries again.
     fn outdated(&mut self, now: Moment, by: Claimant) -> Vec<Action> {
-        if self.pending_claim(by).is_some_and(|claim| now.since(claim.since) >= CLAIM_TIMEOUT) {
+        let is_old = |claim: &PendingClaim| claim.epoch_at_arrival.is_some() || now.since(claim.since) >= CLAIM_TIMEOUT;
+        if self.pending_claim(by).is_some_and(|claim| is_old(claim)) {
             return self.refuse(by, ClaimRefusal::Superseded);
         }
         Vec::from_iter(self.propose_claim(by))

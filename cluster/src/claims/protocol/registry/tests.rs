@@ -36,6 +36,7 @@ pub fn request(key: ClaimKey, nonce: u64, session_expiry: u32) -> ClaimRequest {
         will: None,
         watched: None,
         patient: true,
+        epoch_at_arrival: None,
         ownership: Default::default(),
     }
 }

@@ -114,6 +114,17 @@ fn the_claim_of_an_administrator_does_not_wait_longer_in_a_storm() {
 }
 
 #[test]
+fn a_claim_that_has_waited_for_admission_displaces_no_later_connection() {
+    let mut registry = registry(10, 10, 10);
+    let waited = ClaimRequest { epoch_at_arrival: Some(Epoch(2)), ..request(key(), 1, 0) };
+    let actions = without_timers(registry.claim(at(0), Some(INCARNATION), waited));
+    let [Action::Propose(Request { proposal, .. })] = &actions[..] else { panic!("{actions:?}") };
+    assert!(matches!(proposal, Proposal::Claim { heard: Epoch(2), .. }), "{proposal:?}");
+    let actions = answer(&mut registry, 5, 1, Outcome::Outdated { epoch: Epoch(3) });
+    assert_eq!(actions, [post_refusal(key(), Nonce(1), WorkerId(0), ClaimRefusal::Superseded)]);
+}
+
+#[test]
 fn an_outdated_claim_is_repeated_at_once() {
     let mut registry = claimed();
     assert!(proposes_claim(&answer(&mut registry, 5, 1, Outcome::Outdated { epoch: Epoch(3) })));

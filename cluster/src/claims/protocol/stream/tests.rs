@@ -162,12 +162,12 @@ fn a_later_incarnation_starts_over() {
 }
 
 #[test]
-fn a_claim_has_the_last_epoch_that_its_node_knows() {
+fn a_claim_has_the_last_epoch_that_its_node_knows_unless_it_brings_one() {
     let mut s = stream();
-    for (applied, outcome, heard) in [(3, 7, 3), (5, 6, 7), (9, 9, 9)] {
+    for (own, applied, outcome, heard) in [(0, 3, 7, 3), (0, 5, 6, 7), (0, 9, 9, 9), (4, 9, 9, 4)] {
         let (key, nonce) = (ClaimKey { broker: BrokerId(1), client: "c".into() }, Nonce(1));
         let (clean_start, session_expiry, will) = (true, 0, None);
-        let claim = Proposal::Claim { key, nonce, clean_start, session_expiry, heard: Epoch(0), will };
+        let claim = Proposal::Claim { key, nonce, clean_start, session_expiry, heard: Epoch(own), will };
         assert_eq!(s.push(at(0), Epoch(applied), claim, Urgency::Now, 1).unwrap().1, Wake::AtFlush);
         s.flush();
         let Next::Propose(batch) = next(&mut s, 0) else { panic!("nothing is sent") };

@@ -4,6 +4,7 @@ mod backlog;
 mod links;
 mod losses;
 mod maintenance;
+mod overload;
 mod problems;
 mod progress;
 mod recovery;

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use rookery_base::clock::{Clock, Moment, SystemClock, UnixMillis};
@@ -152,8 +151,8 @@ impl Fake {
 }
 
 impl View for Fake {
-    fn serving_until(&self) -> Moment {
-        SystemClock.now() + Duration::from_secs(60)
+    fn has_lease(&self, _: Moment) -> bool {
+        true
     }
     fn elsewhere(&self, _: Transport) -> Option<String> {
         None

@@ -19,9 +19,9 @@ impl Contact {
         Self { lease, borrowed: Mutex::default() }
     }
 
-    /// Whether the node has no lease of the cluster. One atomic read.
+    /// Whether the node has no lease of the cluster.
     pub fn is_lost(&self, now: Moment) -> bool {
-        now >= self.lease.serving_until()
+        !self.lease.is_held(now)
     }
 
     /// Zero while the node has the lease. The longest time there is, if the node has started without any contact.

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use rookery_base::clock::{Moment, UnixMillis};
-use rookery_base::ids::{BrokerId, CellId, NodeId};
-use rookery_broker::core::{Admitted, Settings, Transport, View};
+use rookery_base::ids::{BrokerId, CellId, Epoch, NodeId};
+use rookery_broker::core::{Admitted, Settings, Targets, Transport, View};
 use rookery_broker::mqtt::codec::ReasonCode;
 use rookery_edge::admission::{settings_of, still_admits};
 use rookery_edge::auth::Denied;
@@ -31,8 +31,16 @@ impl View for NodeServices {
         (!known.is_empty()).then(|| known.join(" "))
     }
 
-    fn serving_until(&self) -> Moment {
-        self.lease.serving_until_as(self.incarnation())
+    fn has_lease(&self, now: Moment) -> bool {
+        self.lease.is_held_as(self.incarnation(), now)
+    }
+
+    fn targets(&self) -> Targets {
+        Targets { delay: self.admission_delay, round_trip: self.sessions.longest_round_trip() }
+    }
+
+    fn known_epoch(&self, broker: BrokerId, client: &str) -> Epoch {
+        self.sessions.known_epoch(broker, client)
     }
 
     fn wall(&self) -> UnixMillis {

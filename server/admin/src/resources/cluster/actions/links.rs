@@ -62,7 +62,10 @@ impl Seen<'_> {
     }
 
     /// Each finding once, with the nodes that report it.
-    fn reported<T: Ord, I: IntoIterator<Item = T>>(&self, findings: impl Fn(&Report) -> I) -> BTreeMap<T, Vec<NodeId>> {
+    pub(super) fn reported<T: Ord, I: IntoIterator<Item = T>>(
+        &self,
+        findings: impl Fn(&Report) -> I,
+    ) -> BTreeMap<T, Vec<NodeId>> {
         let mut all = BTreeMap::<T, Vec<NodeId>>::new();
         for (node, report) in self.reports {
             report.iter().flat_map(&findings).for_each(|finding| all.entry(finding).or_default().push(*node));
@@ -74,7 +77,7 @@ impl Seen<'_> {
         format!("{} cannot reach {} at {}", self.nodes(from), self.nodes(&[link.to]), link.address)
     }
 
-    fn nodes(&self, nodes: &[NodeId]) -> String {
+    pub(super) fn nodes(&self, nodes: &[NodeId]) -> String {
         format!("{} {}", if nodes.len() == 1 { "node" } else { "nodes" }, self.names(nodes))
     }
 }

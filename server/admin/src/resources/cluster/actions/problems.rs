@@ -43,7 +43,7 @@ impl Seen<'_> {
 
     /// What does not stop the cluster now, but may soon.
     pub(super) fn warnings(&self) -> Vec<String> {
-        [self.weak_links(), self.weak_layout()].concat()
+        [self.overloads(), self.weak_links(), self.weak_layout()].concat()
     }
 
     fn problem_of(&self, node: &NodeRecord) -> Option<String> {

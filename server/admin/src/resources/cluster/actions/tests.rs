@@ -1,7 +1,8 @@
 use std::collections::BTreeMap;
 
 use rookery_base::clock::UnixMillis;
-use rookery_base::ids::{Incarnation, IncarnationNumber, LogIndex, RequestId};
+use rookery_base::ids::{BrokerId, Incarnation, IncarnationNumber, LogIndex, RequestId};
+use rookery_cluster::join::load::{Load, Overload, Shortage};
 use rookery_cluster::join::reach::{BrokenLink, Fault, Report};
 use rookery_metadata::{Command, CommandBody, NodeCard, apply};
 
@@ -124,6 +125,35 @@ fn the_reports_of_all_nodes_say_who_cannot_reach_whom() {
         Seen { own: NodeId(1), state: &state, members: &[], groups: &groups, reports: &reports }.bears()
     };
     assert_eq!([false, true].map(bears), ["one node", "no node"]);
+}
+
+#[test]
+fn an_overload_is_named_with_its_broker_and_its_bottleneck() {
+    let (state, groups) = (state(), metadata(Some(1)));
+    let warnings = |loads: [Load; 3]| {
+        let reports = (1..).map(NodeId).zip(loads.map(|load| Some(Report { load, ..Report::default() }))).collect();
+        Seen { own: NodeId(1), state: &state, members: &[], groups: &groups, reports: &reports }.overloads()
+    };
+    let broker = BrokerId(7);
+    let flooded =
+        || Load { overload: Some(Overload { broker, work: "publishes".into(), waiting: 20 }), ..<_>::default() };
+    let syncing = || Load { disk_percent: 99, ..Load::default() };
+    assert_eq!(warnings([syncing(), syncing(), syncing()]), [""; 0], "nobody waits");
+    assert_eq!(
+        warnings([flooded(), Load { cpu_percent: 95, ..flooded() }, syncing()]),
+        [format!(
+            "broker {broker} sends more publishes than the cluster can serve (clients waiting: 40); \
+             the bottleneck is the CPU of node b and the disk of node c"
+        )]
+    );
+    assert!(warnings([flooded(), Load::default(), Load::default()])[0].contains("no CPU or disk is saturated"));
+    let short = || Load { shortages: vec![Shortage { part: "buffer".into(), broker: Some(broker) }], ..<_>::default() };
+    assert_eq!(
+        warnings([short(), Load::default(), short()]),
+        [format!(
+            "the bottleneck is the memory of nodes a and c: limits.buffer_mib is running out, and broker {broker} holds the most"
+        )]
+    );
 }
 
 /// The failures that a cluster survives, and the status warnings, given the `voters` of each group.

@@ -1,0 +1,95 @@
+//! Connections that wait for their turn at a gate (R21).
+
+use std::mem;
+use std::time::Duration;
+
+use rookery_base::clock::Moment;
+use rookery_base::ids::{BrokerId, Epoch};
+
+use super::Clients;
+use super::connection::{Phase, Queued};
+use crate::core::keys::{ConnKey, FOR_TURN};
+use crate::core::view::Admitted;
+
+/// After this wait, the client may have given up unnoticed and be served elsewhere. Its claim must not displace that
+/// connection (R5).
+const MAY_HAVE_LEFT: Duration = Duration::from_secs(5);
+/// So many SUBSCRIBEs and UNSUBSCRIBEs, within so many seconds of CONNACK, are a part of connecting.
+const FIRST_REQUESTS: u8 = 8;
+const FIRST_SECONDS: u64 = 5;
+
+/// The subscriptions that a client makes right after CONNACK. They do not wait for a turn again: a client that gave up
+/// on them would waste the work of its CONNECT.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct FirstRequests {
+    until_second: u32,
+    left: u8,
+}
+
+impl FirstRequests {
+    /// For a client that gets its CONNACK now.
+    pub fn new(now: Moment) -> Self {
+        Self { until_second: u32::try_from(now.0.as_secs() + FIRST_SECONDS).unwrap_or(0), left: FIRST_REQUESTS }
+    }
+
+    /// Whether a request that comes now is one of them.
+    pub fn cover(self, now: Moment) -> bool {
+        self.left > 0 && now.0.as_secs() <= self.until_second.into()
+    }
+
+    /// The same, and counts the request.
+    pub fn take(&mut self, now: Moment) -> bool {
+        let is_covered = self.cover(now);
+        self.left -= u8::from(is_covered);
+        is_covered
+    }
+}
+
+impl Clients {
+    /// The token is valid, but the CONNECT has to wait. The worker watches whether the client hangs up.
+    pub fn queue(&mut self, now: Moment, key: ConnKey, admitted: Admitted) {
+        let Some(conn) = self.conn_mut(key) else { return };
+        conn.phase = match mem::replace(&mut conn.phase, Phase::Closing) {
+            Phase::Authenticating(connect) => {
+                Phase::Queued(Box::new(Queued { connect, admitted, since: now, epoch: None }))
+            }
+            other => other,
+        };
+        (conn.presence, conn.listens) = (None, true);
+        self.mark_dirty(key);
+    }
+
+    /// Undoes [`Clients::queue`]. After a long wait, also returns the epoch that this node knew when the wait began.
+    pub fn dequeue(&mut self, now: Moment, key: ConnKey) -> Option<(Admitted, Option<Epoch>)> {
+        let conn = self.conn_mut(key).filter(|conn| matches!(conn.phase, Phase::Queued(_)))?;
+        let Phase::Queued(queued) = mem::replace(&mut conn.phase, Phase::Closing) else { return None };
+        let Queued { connect, admitted, since, epoch } = *queued;
+        conn.phase = Phase::Authenticating(connect);
+        Some((admitted, epoch.filter(|_| now.since(since) >= MAY_HAVE_LEFT)))
+    }
+
+    /// Notes the epochs for CONNECTs that have begun to wait since the last call.
+    pub fn note_epochs(&mut self, known_epoch: impl Fn(BrokerId, &str) -> Epoch) {
+        self.table.for_each_busy(|conn| {
+            if let Phase::Queued(queued) = &mut conn.phase {
+                queued.epoch.get_or_insert_with(|| known_epoch(queued.admitted.broker, &queued.admitted.client));
+            }
+        });
+    }
+
+    /// Whether the connection still waits for its turn.
+    pub fn awaits_turn(&self, key: ConnKey) -> bool {
+        self.conn(key).is_some_and(|conn| match conn.phase {
+            Phase::Queued(_) => true,
+            Phase::Active(_) => conn.blocked_on == Some(FOR_TURN),
+            _ => false,
+        })
+    }
+
+    /// The turn of a served client has come.
+    pub fn end_wait_for_turn(&mut self, key: ConnKey) {
+        if let Some(conn) = self.conn_mut(key) {
+            conn.blocked_on = None;
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! One gate. Each broker has a window of its own, so slow work of one broker does not stop the others. A second window
+//! bounds all brokers together.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use rookery_base::clock::Moment;
+use rookery_base::ids::BrokerId;
+use rookery_base::quota::{Ticket, Window};
+
+use super::share::Share;
+use super::{GateId, Waiting};
+use crate::core::keys::ConnKey;
+use crate::core::stats::Overload;
+
+/// The floor of all brokers together is that of so many brokers.
+const BUSY_BROKERS: usize = 4;
+
+#[derive(Debug)]
+pub(super) struct Gate {
+    id: GateId,
+    window: Window,
+    /// The brokers that have used the gate in the last seconds.
+    shares: BTreeMap<BrokerId, Share>,
+    /// The brokers with waiters, in the order of their turns.
+    ring: VecDeque<BrokerId>,
+    /// The sum of the shares' waiters.
+    waiters: usize,
+}
+
+impl Gate {
+    pub fn new(id: GateId) -> Self {
+        let window = Window::new(BUSY_BROKERS * id.floor());
+        Self { id, window, shares: BTreeMap::new(), ring: VecDeque::new(), waiters: 0 }
+    }
+
+    /// See [`super::Gates::closed`]. `has_turn`: the work need not queue behind the broker's waiters.
+    #[inline]
+    pub fn closed(&self, broker: BrokerId, has_turn: bool) -> Option<usize> {
+        let excess = |window: &Window| window.in_flight().checked_sub(window.size());
+        let own = self.shares.get(&broker);
+        let is_behind_others = !has_turn && own.is_some_and(|own| own.waiters() > 0);
+        own.and_then(|own| excess(&own.window)).max(excess(&self.window)).or(is_behind_others.then_some(0))
+    }
+
+    fn share(&mut self, now: Moment, broker: BrokerId) -> &mut Share {
+        let share = self.shares.entry(broker).or_insert_with(|| Share::new(self.id));
+        share.used = now;
+        share
+    }
+
+    pub fn wait(&mut self, now: Moment, broker: BrokerId, who: Waiting) {
+        let share = self.share(now, broker);
+        share.push(now, who);
+        if share.waiters() == 1 {
+            self.ring.push_back(broker);
+        }
+        self.waiters += 1;
+    }
+
+    #[inline]
+    pub fn begin(&mut self, now: Moment, broker: BrokerId, ticket: Ticket) {
+        self.window.begin(ticket);
+        self.share(now, broker).window.begin(ticket);
+    }
+
+    pub fn finish(&mut self, now: Moment, target: Duration, broker: BrokerId, ticket: Ticket) {
+        let own = self.shares.get_mut(&broker).map(|own| &mut own.window);
+        for window in own.into_iter().chain([&mut self.window]) {
+            window.finish(now, ticket);
+            window.expire(now, target);
+        }
+    }
+
+    pub fn cancel(&mut self, broker: BrokerId, ticket: Ticket) {
+        self.window.cancel(ticket);
+        if let Some(own) = self.shares.get_mut(&broker) {
+            own.window.cancel(ticket);
+        }
+    }
+
+    /// A client has left after its turn, and before the answer.
+    pub fn note_given_up(&mut self, now: Moment, broker: BrokerId) {
+        if let Some(own) = self.shares.get_mut(&broker).filter(|own| own.waiters() > 0) {
+            own.note_given_up(now);
+        }
+    }
+
+    /// Takes a waiter of the next broker that has room.
+    pub fn next(&mut self, now: Moment, still_waits: impl Fn(ConnKey) -> bool) -> Option<(BrokerId, Waiting)> {
+        if !self.window.has_room() {
+            return None;
+        }
+        for _ in 0..self.ring.len() {
+            let broker = self.ring.pop_front()?;
+            let Some(share) = self.shares.get_mut(&broker) else { continue };
+            let before = share.waiters();
+            let next = share.pop(now, &still_waits);
+            self.waiters -= before - share.waiters();
+            if share.waiters() > 0 {
+                self.ring.push_back(broker);
+            }
+            if let Some(who) = next {
+                return Some((broker, who));
+            }
+        }
+        None
+    }
+
+    pub fn waiters(&self) -> usize {
+        self.waiters
+    }
+
+    pub fn has_waiters(&self) -> bool {
+        self.waiters > 0
+    }
+
+    pub fn is_unused(&self) -> bool {
+        self.shares.is_empty()
+    }
+
+    pub fn tick(&mut self, now: Moment, target: Duration, still_waits: impl Fn(ConnKey) -> bool) {
+        self.window.expire(now, target);
+        self.shares.retain(|_, share| {
+            share.tick(now, target, &still_waits);
+            !share.is_unused(now)
+        });
+        self.ring.retain(|broker| self.shares.get(broker).is_some_and(|share| share.waiters() > 0));
+        self.waiters = self.shares.values().map(Share::waiters).sum();
+    }
+
+    /// Of the brokers whose clients have to wait all the time, the one that has most of the gate.
+    pub fn overload(&self, now: Moment) -> Option<Overload> {
+        let overloaded = self.shares.iter().filter(|(_, share)| share.is_overloaded(now));
+        let of = |(broker, share): (&BrokerId, &Share)| Overload {
+            floors: (share.window.size() + share.window.in_flight()) / self.id.floor(),
+            waiters: share.waiters(),
+            broker: *broker,
+            work: self.id.work(),
+        };
+        overloaded.map(of).max()
+    }
+}

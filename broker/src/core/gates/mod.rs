@@ -1,0 +1,248 @@
+//! Owns a worker's admission control (R21). Work that the cluster must do for a client first passes a *gate*. A gate
+//! admits as much as the cluster finishes within the target delay. The other clients wait for their *turn*, and nothing
+//! is read from them meanwhile. PURE.
+
+mod gate;
+mod share;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use rookery_base::clock::Moment;
+use rookery_base::ids::BrokerId;
+use rookery_base::limits::{ADMISSION_DELAY, FORWARD_QUANTUM_BYTES};
+use rookery_base::mutants::Mutant;
+use rookery_base::quota::Ticket;
+
+use self::gate::Gate;
+use super::keys::{ConnKey, RouteIndex};
+use super::stats::{Backlog, Work};
+use crate::mqtt::codec::PacketId;
+
+/// The bytes of publishes that a broker may always have in flight at a gate.
+pub const PUBLISH_FLOOR: usize = FORWARD_QUANTUM_BYTES;
+/// The same for CONNECTs, and for SUBSCRIBEs and UNSUBSCRIBEs.
+const REQUEST_FLOOR: usize = 4;
+
+/// Names a gate. Work with different bottlenecks has different gates.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum GateId {
+    /// Publishes for queues. All shards share one gate, because they share the nodes' logs and threads.
+    Shards,
+    /// Publishes for another node, or for the store of retained messages.
+    Route(RouteIndex),
+    /// SUBSCRIBE and UNSUBSCRIBE.
+    Subscribes,
+    /// CONNECT, and the first subscriptions of each connection.
+    Connects,
+}
+
+impl GateId {
+    fn work(self) -> Work {
+        match self {
+            Self::Shards | Self::Route(_) => Work::Publishes,
+            Self::Subscribes => Work::Subscribes,
+            Self::Connects => Work::Connects,
+        }
+    }
+
+    fn floor(self) -> usize {
+        match self.work() {
+            Work::Publishes => PUBLISH_FLOOR,
+            Work::Subscribes | Work::Connects => REQUEST_FLOOR,
+        }
+    }
+}
+
+/// Who waits for a turn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Waiting {
+    /// A connection.
+    Connection(ConnKey),
+    /// The broker's messages from programs and from its hook.
+    HeldMessages,
+}
+
+/// The permission to pass a gate ahead of those who wait there.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Turn {
+    /// The gate.
+    pub gate: GateId,
+    /// The broker.
+    pub broker: BrokerId,
+    /// Who has waited.
+    pub who: Waiting,
+}
+
+/// How far the current turn has come.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Passing {
+    #[default]
+    Nobody,
+    /// Its first piece of work passes every gate. Otherwise a publish that needs two gates might never find both open.
+    First,
+    /// Further work passes while there is room.
+    More,
+}
+
+/// The delays that gates aim at.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Targets {
+    /// `limits.admission_delay_ms`.
+    pub delay: Duration,
+    /// The longest round trip to another node, without waits in queues.
+    pub round_trip: Duration,
+}
+
+impl Default for Targets {
+    fn default() -> Self {
+        Self { delay: ADMISSION_DELAY, round_trip: Duration::ZERO }
+    }
+}
+
+impl Targets {
+    /// The distance between nodes is no sign of load, so it comes on top. A commit takes two round trips, and a
+    /// subscription one more.
+    fn of(self, gate: GateId) -> Duration {
+        self.delay + self.round_trip * if gate.work() == Work::Publishes { 2 } else { 3 }
+    }
+}
+
+/// A CONNECT, SUBSCRIBE or UNSUBSCRIBE in flight.
+#[derive(Clone, Copy, Debug)]
+struct Request {
+    gate: GateId,
+    broker: BrokerId,
+    ticket: Ticket,
+}
+
+/// All gates of a worker.
+#[derive(Debug, Default)]
+pub struct Gates {
+    all: BTreeMap<GateId, Gate>,
+    /// By connection and packet identifier. A CONNECT has none.
+    requests: BTreeMap<(ConnKey, Option<PacketId>), Request>,
+    /// The gates at which somebody waits, and that may have room.
+    due: BTreeSet<GateId>,
+    passing: Passing,
+    targets: Targets,
+}
+
+impl Gates {
+    /// Whether work of the broker has to wait at the gate. If so, returns by how much the gate is overfull.
+    #[inline]
+    pub fn closed(&self, gate: GateId, broker: BrokerId) -> Option<usize> {
+        if self.passing == Passing::First || Mutant::AdmitEverything.is_on() {
+            return None;
+        }
+        self.all.get(&gate)?.closed(broker, self.passing == Passing::More)
+    }
+
+    /// `who` waits at the gate until [`Gates::begin_turn`] names it.
+    pub fn wait(&mut self, now: Moment, gate: GateId, broker: BrokerId, who: Waiting) {
+        self.gate(gate).wait(now, broker, who);
+        self.due.insert(gate);
+    }
+
+    fn gate(&mut self, gate: GateId) -> &mut Gate {
+        self.all.entry(gate).or_insert_with(|| Gate::new(gate))
+    }
+
+    /// Work has passed the gate.
+    #[inline]
+    pub fn begin(&mut self, now: Moment, gate: GateId, broker: BrokerId, ticket: Ticket) {
+        if self.passing == Passing::First {
+            self.passing = Passing::More;
+        }
+        self.gate(gate).begin(now, broker, ticket);
+    }
+
+    /// The cluster has done that work.
+    pub fn finish(&mut self, now: Moment, gate: GateId, broker: BrokerId, ticket: Ticket) {
+        let target = self.targets.of(gate);
+        self.change(gate, |gate| gate.finish(now, target, broker, ticket));
+    }
+
+    /// Nobody waits for that work any more.
+    pub fn cancel(&mut self, gate: GateId, broker: BrokerId, ticket: Ticket) {
+        self.change(gate, |gate| gate.cancel(broker, ticket));
+    }
+
+    fn change(&mut self, id: GateId, change: impl FnOnce(&mut Gate)) {
+        let Some(gate) = self.all.get_mut(&id) else { return };
+        change(gate);
+        if gate.has_waiters() {
+            self.due.insert(id);
+        }
+    }
+
+    /// A connection's packet has passed the gate, and waits for the cluster.
+    pub fn begin_request(&mut self, now: Moment, gate: GateId, broker: BrokerId, request: (ConnKey, Option<PacketId>)) {
+        let ticket = Ticket::new(now, 1);
+        self.begin(now, gate, broker, ticket);
+        self.requests.insert(request, Request { gate, broker, ticket });
+    }
+
+    /// The packet is answered. Does nothing if it has not waited for the cluster.
+    pub fn finish_request(&mut self, now: Moment, request: (ConnKey, Option<PacketId>)) {
+        if let Some(Request { gate, broker, ticket }) = self.requests.remove(&request) {
+            self.finish(now, gate, broker, ticket);
+        }
+    }
+
+    /// The connection has ended.
+    pub fn cancel_requests(&mut self, now: Moment, key: ConnKey) {
+        while let Some((&request, &Request { gate, broker, ticket })) =
+            self.requests.range((key, None)..).next().filter(|((of, _), _)| *of == key)
+        {
+            self.requests.remove(&request);
+            self.gate(gate).note_given_up(now, broker);
+            self.cancel(gate, broker, ticket);
+        }
+    }
+
+    /// Whether [`Gates::begin_turn`] may find somebody.
+    #[inline]
+    pub fn is_due(&self) -> bool {
+        !self.due.is_empty()
+    }
+
+    /// Ends the current turn, and begins the next one if a gate has room. `still_waits` is false for connections that
+    /// have ended.
+    pub fn begin_turn(&mut self, now: Moment, still_waits: impl Fn(ConnKey) -> bool) -> Option<Turn> {
+        self.passing = Passing::Nobody;
+        while let Some(&gate) = self.due.first() {
+            if let Some((broker, who)) = self.gate(gate).next(now, &still_waits) {
+                self.passing = Passing::First;
+                return Some(Turn { gate, broker, who });
+            }
+            self.due.remove(&gate);
+        }
+        None
+    }
+
+    /// How many connections wait to publish.
+    pub fn waiting_publishers(&self) -> usize {
+        self.all.range(..GateId::Subscribes).map(|(_, gate)| gate.waiters()).sum()
+    }
+
+    /// Whether no gate has been used for some seconds.
+    pub fn is_unused(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    /// Time has passed. Returns who waits.
+    pub fn tick(&mut self, now: Moment, targets: Targets, still_waits: impl Fn(ConnKey) -> bool) -> Backlog {
+        self.targets = targets;
+        let mut backlog = Backlog::default();
+        self.all.retain(|id, gate| {
+            gate.tick(now, targets.of(*id), &still_waits);
+            backlog.add(id.work(), gate.waiters(), gate.overload(now));
+            if gate.has_waiters() {
+                self.due.insert(*id);
+            }
+            !gate.is_unused()
+        });
+        backlog
+    }
+}

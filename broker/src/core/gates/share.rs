@@ -1,0 +1,113 @@
+//! One broker at one gate: its window, and those who wait for room in it.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use rookery_base::clock::Moment;
+use rookery_base::quota::Window;
+
+use super::{GateId, Waiting};
+use crate::core::keys::ConnKey;
+
+/// For so long after a connecting client has given up, the newest one is served first.
+const IMPATIENCE: Duration = Duration::from_secs(10);
+/// A broker is overloaded if its clients have had to wait for so long, without a break of [`BREAK`].
+const OVERLOADED_AFTER: Duration = Duration::from_secs(3);
+const BREAK: Duration = Duration::from_secs(1);
+/// How long an unused share is kept. It saves allocations for brokers with little traffic.
+const KEPT: Duration = Duration::from_secs(5);
+
+#[derive(Debug)]
+pub(super) struct Share {
+    pub window: Window,
+    /// When work last began or had to wait.
+    pub used: Moment,
+    gate: GateId,
+    /// In order of arrival. Connections that have ended are removed at the next tick.
+    queue: VecDeque<Waiting>,
+    /// Whether waiters are let in until the window is full.
+    is_filling: bool,
+    newest_first_until: Moment,
+    /// The first and the last moment of the current period with waiters.
+    waited: Option<(Moment, Moment)>,
+}
+
+impl Share {
+    pub fn new(gate: GateId) -> Self {
+        Self {
+            window: Window::new(gate.floor()),
+            used: Moment::default(),
+            gate,
+            queue: VecDeque::new(),
+            is_filling: false,
+            newest_first_until: Moment::default(),
+            waited: None,
+        }
+    }
+
+    pub fn waiters(&self) -> usize {
+        self.queue.len()
+    }
+
+    pub fn push(&mut self, now: Moment, who: Waiting) {
+        self.queue.push_back(who);
+        self.note_waiting(now);
+    }
+
+    fn note_waiting(&mut self, now: Moment) {
+        self.waited = Some((self.waited.map_or(now, |(first, _)| first), now));
+    }
+
+    /// Takes the next waiter, if there is room. Once the window was full, a quarter of it must be free first: work that
+    /// begins together shares commits and frames.
+    pub fn pop(&mut self, now: Moment, still_waits: impl Fn(ConnKey) -> bool) -> Option<Waiting> {
+        let has_drained = 4 * self.window.in_flight() <= 3 * self.window.size();
+        self.is_filling = self.window.has_room() && (self.is_filling || has_drained);
+        while self.is_filling {
+            let who = if now < self.newest_first_until { self.queue.pop_back()? } else { self.queue.pop_front()? };
+            if is_there(who, &still_waits) {
+                return Some(who);
+            }
+            self.note_given_up(now);
+        }
+        None
+    }
+
+    /// If clients give up waiting for their CONNACK, the oldest is about to, and its work would be in vain. Connected
+    /// clients do not try again, so they keep their order.
+    pub fn note_given_up(&mut self, now: Moment) {
+        if self.gate == GateId::Connects {
+            self.newest_first_until = now + IMPATIENCE;
+        }
+    }
+
+    pub fn tick(&mut self, now: Moment, target: Duration, still_waits: impl Fn(ConnKey) -> bool) {
+        self.window.expire(now, target);
+        let before = self.queue.len();
+        self.queue.retain(|who| is_there(*who, &still_waits));
+        if self.queue.len() < before {
+            self.note_given_up(now);
+        }
+        if !self.queue.is_empty() {
+            return self.note_waiting(now);
+        }
+        if self.waited.take_if(|(_, last)| now.since(*last) >= BREAK).is_some() {
+            self.queue.shrink_to_fit();
+        }
+    }
+
+    pub fn is_overloaded(&self, now: Moment) -> bool {
+        self.waited.is_some_and(|(first, last)| last.since(first) >= OVERLOADED_AFTER && now.since(last) < BREAK)
+    }
+
+    pub fn is_unused(&self, now: Moment) -> bool {
+        self.queue.is_empty() && self.window.is_unused() && now.since(self.used) >= KEPT
+    }
+}
+
+fn is_there(who: Waiting, still_waits: impl Fn(ConnKey) -> bool) -> bool {
+    match who {
+        Waiting::Connection(key) => still_waits(key),
+        Waiting::HeldMessages => true,
+    }
+}

@@ -1,0 +1,306 @@
+//! Admission control (R21), and the time limits of work that is slow but not dead (R9).
+
+use rookery_base::limits::{ADMISSION_DELAY, CLAIM_TIMEOUT_IN_STORM};
+use rookery_base::quota::STALLED_AFTER;
+
+use super::*;
+use crate::core::gates::PUBLISH_FLOOR;
+use crate::testing::{OneShard, SHARD};
+
+const OTHER: BrokerId = BrokerId(10);
+const TICK: Duration = Duration::from_millis(250);
+/// Four messages of this size fill a broker's floor.
+const SIZE: usize = PUBLISH_FLOOR / 4;
+
+impl World {
+    /// An authenticated CONNECT. Returns its claim, unless it has to wait.
+    fn arrive(&mut self, broker: BrokerId, client: &str) -> (ConnKey, Option<ClaimRequest>) {
+        let conn = self.open();
+        self.packet(conn, Version::V5, &Packet::Connect(Box::new(Connect::new(Version::V5, client))));
+        let effects =
+            self.step(Input::Authenticated { conn, result: Ok(Admitted { broker, ..Self::admitted(client) }) });
+        (conn, claims(effects).pop())
+    }
+
+    /// Clients named by their numbers. Returns their connections, and the claims of those that did not have to wait.
+    fn storm(&mut self, broker: BrokerId, count: usize) -> (Vec<ConnKey>, Vec<ClaimRequest>) {
+        let (conns, claims): (_, Vec<_>) = (0..count).map(|n| self.arrive(broker, &n.to_string())).unzip();
+        (conns, claims.into_iter().flatten().collect())
+    }
+
+    /// Grants a claim. Returns those that follow.
+    fn serve(&mut self, claim: &ClaimRequest) -> Vec<ClaimRequest> {
+        claims(self.grant(&claim.client, claim.nonce, 1))
+    }
+
+    fn wait(&mut self, time: Duration) -> Vec<Effect> {
+        let ticks = (0..time.as_millis() / TICK.as_millis()).flat_map(|_| {
+            self.now = self.now + TICK;
+            self.step(Input::Tick)
+        });
+        ticks.collect()
+    }
+
+    /// Sends QoS 1 messages until the core stops reading, with a batch for each. Returns how many it has taken.
+    fn flood(&mut self, conn: ConnKey, topic: &str) -> u64 {
+        let before = self.core.stats.publishes_received;
+        while self.core.wants_read(conn) {
+            let publish = Publish {
+                topic: topic.into(),
+                qos: QoS::AtLeastOnce,
+                packet_id: Some(id(1 + self.core.stats.publishes_received as u16)),
+                payload: vec![0; SIZE].into(),
+                ..Publish::default()
+            };
+            self.packet(conn, Version::V5, &Packet::Publish(Box::new(publish)));
+            self.flush();
+        }
+        self.core.stats.publishes_received - before
+    }
+
+    fn wanted_by(&mut self, holder: Holder, broker: BrokerId, filter: &str) {
+        let changes = vec![InterestChange::Add { holder, broker, filter: filter.into(), need: Need::Acceptance }];
+        self.step(Input::Feed(&OneShard::filters(changes)));
+    }
+}
+
+fn claims(effects: Vec<Effect>) -> Vec<ClaimRequest> {
+    effects
+        .into_iter()
+        .filter_map(|effect| if let Effect::Claim(claim) = effect { Some(claim) } else { None })
+        .collect()
+}
+
+fn names(claims: &[ClaimRequest]) -> Vec<&str> {
+    claims.iter().map(|claim| &*claim.client).collect()
+}
+
+#[test]
+fn connects_are_admitted_in_order_and_as_fast_as_they_are_served() {
+    let mut w = World::new();
+    let (_, first) = w.storm(B, 100);
+    assert_eq!(names(&first), ["0", "1", "2", "3"]);
+    assert_eq!(names(&w.serve(&first[0])), ["4", "5"], "a quick answer makes room for two");
+    assert_eq!(claims(w.wait(2 * ADMISSION_DELAY)), []);
+    assert_eq!(w.core.stats.backlog.waiters(Work::Connects), 94);
+    assert_eq!(w.serve(&first[1]), [], "a slow one narrows the window");
+    assert_eq!(names(&w.serve(&first[2])), ["6", "7"]);
+}
+
+#[test]
+fn a_client_that_leaves_while_it_waits_costs_nothing_and_the_newest_is_served_next() {
+    let mut w = World::new();
+    let (conns, first) = w.storm(B, 10);
+    assert!(w.core.wants_read(conns[4]), "its hang-up is noticed");
+    assert_eq!(w.step(Input::Closed { conn: conns[4] }), []);
+    assert_eq!(names(&w.serve(&first[0])), ["9", "8"]);
+}
+
+#[test]
+fn a_client_that_leaves_during_its_claim_makes_room_for_the_newest() {
+    let mut w = World::new();
+    let (conns, _) = w.storm(B, 10);
+    assert_eq!(names(&claims(w.step(Input::Closed { conn: conns[0] }))), ["9"]);
+}
+
+#[test]
+fn a_storm_of_one_broker_does_not_hold_up_another() {
+    let mut w = World::new();
+    w.storm(B, 100);
+    assert!(w.arrive(OTHER, "quiet").1.is_some());
+}
+
+#[test]
+fn many_brokers_together_are_bounded_too_and_take_turns() {
+    let mut w = World::new();
+    let first: Vec<_> = (0..100).flat_map(|broker| w.storm(BrokerId(100 + broker), 4).1).collect();
+    assert_eq!(first.len(), 16);
+    let next = [w.serve(&first[0]), w.serve(&first[1])].concat();
+    assert_eq!(Vec::from_iter(next.iter().map(|claim| claim.broker.0)), [104, 105, 106, 107]);
+}
+
+#[test]
+fn claims_that_are_never_answered_do_not_stop_other_clients() {
+    let mut w = World::new();
+    w.storm(B, 100);
+    assert_eq!(names(&claims(w.wait(ADMISSION_DELAY + STALLED_AFTER + TICK))), ["4", "5", "6", "7"]);
+}
+
+#[test]
+fn a_client_that_waits_is_refused_after_a_minute_or_when_its_credential_is_revoked() {
+    let mut w = World::new();
+    let (conns, _) = w.storm(B, 1000);
+    w.view.revoked.insert("jti-999".into());
+    w.step(Input::Recheck { broker: Some(B) });
+    assert_eq!([998, 999].map(|n| w.core.closing(conns[n])), [false, true]);
+    w.wait(CLAIM_TIMEOUT_IN_STORM - TICK);
+    assert!(!w.core.closing(conns[500]));
+    w.core.take_refusals();
+    w.wait(TICK);
+    assert!(matches!(&w.sent(conns[500], Version::V5)[..], [Packet::Connack(it)] if it.reason.is_error()));
+    assert!(w.core.has_refusals());
+}
+
+#[test]
+fn r5_after_a_long_wait_a_claim_names_the_epoch_of_its_arrival() {
+    let mut w = World::new();
+    w.view.known_epoch = Epoch(7);
+    w.storm(B, 100);
+    w.wait(TICK);
+    w.view.known_epoch = Epoch(50);
+    let later = claims(w.wait(Duration::from_secs(8)));
+    assert_eq!([&later[0], &later[later.len() - 1]].map(|it| it.epoch_at_arrival), [None, Some(Epoch(7))]);
+}
+
+#[test]
+fn the_first_subscription_of_a_new_connection_does_not_wait_behind_a_flood() {
+    let mut w = World::new();
+    let old: Vec<_> = (0..6).map(|n| w.connect(Version::V5, &n.to_string()).0).collect();
+    w.wait(Duration::from_secs(10));
+    let begun: Vec<_> =
+        old.iter().flat_map(|conn| w.subscribe(*conn, &conn.index.to_string(), QoS::AtMostOnce)).collect();
+    assert_eq!((begun.len(), w.core.wants_read(old[4])), (4, false));
+    let (new, _) = w.connect(Version::V5, "new");
+    assert!(matches!(w.subscribe(new, "t", QoS::AtMostOnce)[..], [Effect::Subscribe { .. }]));
+
+    let Effect::Subscribe { token, .. } = begun[0] else { panic!("{begun:?}") };
+    assert_eq!(w.step(Input::Barrier { token, seen: true }).len(), 2, "the two that waited");
+    assert!(w.core.wants_read(old[4]) && w.core.wants_read(old[5]));
+}
+
+#[test]
+fn a_publisher_is_read_as_fast_as_its_messages_are_accepted_and_others_are_not_held_up() {
+    for holder in [PEER, Holder::Shard(SHARD)] {
+        let mut w = World::new();
+        w.wanted_by(holder, B, "r");
+        w.wanted_by(holder, OTHER, "r");
+        let ((p, _), (local, _)) = (w.connect(Version::V5, "p"), w.connect(Version::V5, "local"));
+        let (quiet, _) = w.connect_to(OTHER, Version::V5, "quiet");
+        assert_eq!(w.flood(p, "r"), 4);
+        w.publish(local, "elsewhere", Some(1));
+        w.publish(local, "r", None);
+        w.publish(quiet, "r", Some(1));
+        assert_eq!(w.core.stats.publishes_received, 7);
+
+        w.step(Input::Accepted { from: holder, through: 4 });
+        assert_eq!(w.sent(p, Version::V5).len(), 4);
+        assert_eq!(1 + w.flood(p, "r"), 8, "the one that waited, and seven more");
+    }
+}
+
+#[test]
+fn the_publishers_of_one_broker_take_turns() {
+    let mut w = World::new();
+    w.peer_wants("r");
+    let ((p, _), (q, _)) = (w.connect(Version::V5, "p"), w.connect(Version::V5, "q"));
+    w.flood(p, "r");
+    w.publish(q, "r", Some(1));
+    assert!(!w.core.wants_read(q));
+    w.step(Input::Accepted { from: PEER, through: 2 });
+    assert!(w.core.wants_read(q));
+}
+
+#[test]
+fn those_who_wait_for_a_node_go_on_when_its_lease_ends() {
+    let mut w = World::new();
+    w.peer_wants("r");
+    let (p, _) = w.connect(Version::V5, "p");
+    w.flood(p, "r");
+    w.step(Input::Expired { holder: PEER });
+    assert!(w.core.wants_read(p));
+}
+
+#[test]
+fn a_stalled_destination_gets_no_more_and_then_refuses() {
+    let mut w = World::new();
+    w.peer_wants("r");
+    let ((p, _), (late, _)) = (w.connect(Version::V5, "p"), w.connect(Version::V5, "late"));
+    assert_eq!(w.flood(p, "r"), 4);
+    w.wait(PUBLISH_TIMEOUT - TICK);
+    w.publish(late, "r", Some(1));
+    assert_eq!((w.core.stats.publishes_received, w.core.closing(p), w.core.closing(late)), (4, false, false));
+    w.wait(TICK);
+    assert_eq!(
+        [p, late].map(|conn| w.sent(conn, Version::V5)),
+        [(); 2].map(|()| [disconnect(ReasonCode::SERVER_BUSY)])
+    );
+}
+
+#[test]
+fn r9_a_publisher_stays_connected_while_its_destination_makes_progress() {
+    let mut w = World::new();
+    w.peer_wants("r");
+    let (p, _) = w.connect(Version::V5, "p");
+    for packet_id in 1..=4 {
+        w.publish(p, "r", Some(packet_id));
+        w.flush();
+    }
+    for through in 1..=3 {
+        w.wait(PUBLISH_TIMEOUT - TICK);
+        w.step(Input::Accepted { from: PEER, through });
+    }
+    w.wait(PUBLISH_TIMEOUT - TICK);
+    assert!(!w.core.closing(p));
+    w.wait(TICK);
+    assert!(w.core.closing(p));
+}
+
+#[test]
+fn a_pause_of_the_process_ends_no_connection_before_the_worker_has_caught_up() {
+    let mut w = World::new();
+    w.peer_wants("r");
+    let (p, _) = w.connect(Version::V5, "p");
+    let [pinging, dead] = ["pinging", "dead"].map(|client| {
+        w.connecting_as(World::admitted(client), Connect { keep_alive: 10, ..Connect::new(Version::V5, client) }).0
+    });
+    w.publish(p, "r", Some(1));
+    w.flush();
+    w.now = w.now + Duration::from_secs(60);
+    w.step(Input::Resumed);
+    w.step(Input::Tick);
+    w.packet(pinging, Version::V5, &Packet::Pingreq);
+    w.packet(p, Version::V5, &Packet::Pingreq);
+    w.wait(Duration::from_secs(3));
+    assert_eq!([p, pinging, dead].map(|conn| w.core.closing(conn)), [false, false, true]);
+}
+
+#[test]
+fn a_lasting_wait_names_its_broker_and_a_burst_does_not() {
+    let mut w = World::new();
+    let (conns, _) = w.storm(B, 100);
+    let overload = |w: &World| w.core.stats.backlog.overload.map(|it| (it.broker, it.work));
+    w.wait(Duration::from_secs(2));
+    assert_eq!(overload(&w), None);
+    w.wait(Duration::from_secs(2));
+    assert_eq!(overload(&w), Some((B, Work::Connects)));
+    conns.into_iter().for_each(|conn| _ = w.step(Input::Closed { conn }));
+    w.wait(Duration::from_secs(6));
+    assert_eq!((w.core.stats.backlog, w.core.gates.is_unused()), (Backlog::default(), true));
+}
+
+#[test]
+fn reads_get_shorter_while_many_publishers_wait() {
+    let mut w = World::new();
+    w.peer_wants("r");
+    let conns: Vec<_> = (0..256).map(|n| w.connect(Version::V5, &n.to_string()).0).collect();
+    conns.iter().for_each(|conn| _ = w.flood(*conn, "r"));
+    assert_eq!(w.core.read_limit(), 16 << 10);
+}
+
+#[test]
+fn a_programs_messages_wait_for_their_turn_like_those_of_a_client() {
+    let mut w = World::new();
+    w.peer_wants("r");
+    let (p, _) = w.connect(Version::V5, "p");
+    w.flood(p, "r");
+    let publish = Publish { topic: "r".into(), qos: QoS::AtLeastOnce, packet_id: Some(id(1)), ..Publish::default() };
+    let mut packet = BytesMut::new();
+    encode(&Packet::Publish(Box::new(publish)), Version::V5, &mut packet).expect("encodes");
+    let publish = ProgramPublish { broker: B, client: "http".into(), jti: None, owner: None, packet: packet.freeze() };
+    w.step(Input::Publish { ticket: 1, publish });
+    assert_eq!(batches(&w.flush()), []);
+    w.step(Input::Accepted { from: PEER, through: 4 });
+    assert_eq!(batches(&w.flush()), [(5, 2)]);
+    let effects = w.step(Input::Accepted { from: PEER, through: 5 });
+    assert_eq!(effects, [Effect::Published { ticket: 1, reason: ReasonCode::SUCCESS }]);
+}

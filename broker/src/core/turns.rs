@@ -1,0 +1,40 @@
+//! Lets those go on that wait at a gate, as far as it has room (R21).
+
+use rookery_base::clock::Moment;
+
+use super::gates::{GateId, Turn, Waiting};
+use super::{Core, Effect};
+
+/// A publisher that has to wait keeps the rest of its last read. Reads get shorter, so that all of them keep about this
+/// many bytes.
+const UNREAD_BYTES: usize = 4 << 20;
+/// The shortest read.
+const LEAST_READ_BYTES: usize = 4 << 10;
+
+impl Core {
+    #[inline]
+    pub(super) fn give_turns(&mut self, now: Moment, out: &mut Vec<Effect>) {
+        if self.gates.is_due() {
+            self.give_due_turns(now, out);
+        }
+    }
+
+    #[inline(never)]
+    fn give_due_turns(&mut self, now: Moment, out: &mut Vec<Effect>) {
+        while let Some(Turn { gate, broker, who }) = self.gates.begin_turn(now, |key| self.clients.awaits_turn(key)) {
+            match who {
+                Waiting::Connection(key) if gate == GateId::Connects => self.on_turn_to_connect(now, key, out),
+                Waiting::Connection(key) => {
+                    self.clients.end_wait_for_turn(key);
+                    self.resume(now, key, out);
+                }
+                Waiting::HeldMessages => self.publish_ready_of(now, broker, out),
+            }
+        }
+    }
+
+    /// The most bytes that the driver should read from a socket at once.
+    pub fn read_limit(&self) -> usize {
+        (UNREAD_BYTES / self.gates.waiting_publishers().max(1)).max(LEAST_READ_BYTES)
+    }
+}

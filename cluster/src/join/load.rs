@@ -1,0 +1,107 @@
+//! The part of a node's [report](super::reach::Report) that says what loads it, and what limits it.
+
+use bytes::Bytes;
+use rookery_base::ids::BrokerId;
+use rookery_proto::join as proto;
+
+/// A resource is saturated if it is busy for this share of the time, in percent.
+const SATURATED: u32 = 70;
+
+/// How loaded a node is.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Load {
+    /// The share of the last seconds in which its busiest thread ran or waited for a CPU.
+    pub cpu_percent: u32,
+    /// The share of the last seconds in which its disk was syncing.
+    pub disk_percent: u32,
+    /// Set while clients have to wait for admission all the time.
+    pub overload: Option<Overload>,
+    /// The memory budgets that are exhausted.
+    pub shortages: Vec<Shortage>,
+}
+
+/// The broker that loads a node most.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Overload {
+    /// The broker.
+    pub broker: BrokerId,
+    /// `connects`, `subscribes` or `publishes`.
+    pub work: String,
+    /// How many clients of all brokers wait at the node.
+    pub waiting: u64,
+}
+
+/// A memory budget that is exhausted.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Shortage {
+    /// Its setting is `limits.{part}_mib`.
+    pub part: String,
+    /// The broker that holds the most, if any holds much.
+    pub broker: Option<BrokerId>,
+}
+
+/// What limits the speed of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Bottleneck {
+    /// One thread, the machine's cores, or a CPU quota.
+    Cpu,
+    /// The disk of the data directory.
+    Disk,
+}
+
+impl Load {
+    /// The resource that is saturated. The CPU comes first, because a sync also lasts while its thread waits for a CPU.
+    pub fn bottleneck(&self) -> Option<Bottleneck> {
+        let uses = [(Bottleneck::Cpu, self.cpu_percent), (Bottleneck::Disk, self.disk_percent)];
+        uses.into_iter().find(|(_, percent)| *percent >= SATURATED).map(|(bottleneck, _)| bottleneck)
+    }
+}
+
+fn to_bytes(broker: BrokerId) -> Bytes {
+    Bytes::copy_from_slice(&broker.0.to_be_bytes())
+}
+
+fn from_bytes(broker: &[u8]) -> Option<BrokerId> {
+    Some(BrokerId(u128::from_be_bytes(broker.try_into().ok()?)))
+}
+
+impl From<proto::Load> for Load {
+    fn from(proto::Load { cpu_percent, disk_percent, overload, shortages }: proto::Load) -> Self {
+        let overload = overload
+            .and_then(|it| Some(Overload { broker: from_bytes(&it.broker)?, work: it.work, waiting: it.waiting }));
+        let shortages = shortages.into_iter().map(|it| Shortage { broker: from_bytes(&it.broker), part: it.part });
+        Self { cpu_percent, disk_percent, overload, shortages: shortages.collect() }
+    }
+}
+
+impl From<Load> for proto::Load {
+    fn from(Load { cpu_percent, disk_percent, overload, shortages }: Load) -> Self {
+        let overload =
+            overload.map(|it| proto::Overload { broker: to_bytes(it.broker), work: it.work, waiting: it.waiting });
+        let shortage =
+            |it: Shortage| proto::Shortage { part: it.part, broker: it.broker.map(to_bytes).unwrap_or_default() };
+        Self { cpu_percent, disk_percent, overload, shortages: shortages.into_iter().map(shortage).collect() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_load_reaches_other_nodes_whole() {
+        let load = Load {
+            cpu_percent: 12,
+            disk_percent: 99,
+            overload: Some(Overload { broker: BrokerId(7), work: "publishes".into(), waiting: 60 }),
+            shortages: [Some(BrokerId(8)), None].map(|broker| Shortage { part: "buffer".into(), broker }).into(),
+        };
+        assert_eq!(Load::from(proto::Load::from(load.clone())), load);
+    }
+
+    #[test]
+    fn a_starved_cpu_is_not_taken_for_a_slow_disk() {
+        let of = |cpu_percent, disk_percent| Load { cpu_percent, disk_percent, ..Load::default() }.bottleneck();
+        assert_eq!([of(90, 95), of(20, 95), of(50, 50)], [Some(Bottleneck::Cpu), Some(Bottleneck::Disk), None]);
+    }
+}

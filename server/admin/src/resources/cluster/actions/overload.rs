@@ -1,0 +1,46 @@
+//! Turns the nodes' reports into status messages that name the bottleneck of an overload, and the broker that loads it.
+
+use std::collections::BTreeMap;
+
+use rookery_base::ids::{BrokerId, NodeId};
+use rookery_cluster::join::load::{Bottleneck, Shortage};
+
+use crate::api::health::{Seen, listed};
+
+impl Seen<'_> {
+    /// One message for each broker whose clients wait for admission, and for each exhausted memory budget.
+    pub(super) fn overloads(&self) -> Vec<String> {
+        let mut waiting = BTreeMap::<(BrokerId, &str), u64>::new();
+        for overload in self.reports.values().flatten().filter_map(|report| report.load.overload.as_ref()) {
+            *waiting.entry((overload.broker, &overload.work)).or_default() += overload.waiting;
+        }
+        let slowed = waiting.into_iter().map(|((broker, work), clients)| {
+            let (broker, bottleneck) = (self.broker(broker), self.bottleneck());
+            format!("{broker} sends more {work} than the cluster can serve (clients waiting: {clients}); {bottleneck}")
+        });
+        let shortages = self.reported(|report| report.load.shortages.clone()).into_iter();
+        slowed.chain(shortages.map(|(shortage, nodes)| self.shortage(&shortage, &nodes))).collect()
+    }
+
+    fn bottleneck(&self) -> String {
+        let worded = |(bottleneck, nodes): (Bottleneck, Vec<NodeId>)| match bottleneck {
+            Bottleneck::Cpu => format!("the CPU of {}", self.nodes(&nodes)),
+            Bottleneck::Disk => format!("the disk of {}", self.nodes(&nodes)),
+        };
+        let saturated = Vec::from_iter(self.reported(|report| report.load.bottleneck()).into_iter().map(worded));
+        if saturated.is_empty() {
+            return "no CPU or disk is saturated, so check the network between the nodes, and the broker's hook".into();
+        }
+        format!("the bottleneck is {}", listed(&saturated))
+    }
+
+    fn shortage(&self, Shortage { part, broker }: &Shortage, nodes: &[NodeId]) -> String {
+        let holder = broker.map(|broker| format!(", and {} holds the most", self.broker(broker))).unwrap_or_default();
+        format!("the bottleneck is the memory of {}: limits.{part}_mib is running out{holder}", self.nodes(nodes))
+    }
+
+    fn broker(&self, id: BrokerId) -> String {
+        let named = self.state.broker(id).and_then(|broker| Some((broker, self.state.namespace(broker.namespace)?)));
+        named.map_or_else(|| format!("broker {id}"), |(broker, of)| format!("broker {} in {}", broker.name, of.name))
+    }
+}

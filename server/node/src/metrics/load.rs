@@ -1,0 +1,35 @@
+//! The metrics of admission control, and of the node's bottleneck.
+
+use std::collections::BTreeSet;
+
+use rookery_broker::core::{Backlog, Work};
+use rookery_cluster::join::load::{Bottleneck, Load};
+use rookery_telemetry::Page;
+
+pub fn load(load: &Load, backlog: &Backlog, page: &mut Page) {
+    page.gauges(
+        "rookery_admission_waiting",
+        "Clients that wait for admission, by kind of work.",
+        Work::ALL.map(|work| ([("work", work.label().to_owned())], backlog.waiters(work))),
+    );
+    page.gauges(
+        "rookery_busy_ratio",
+        "Share of the last seconds in which the busiest thread wanted a CPU, and in which the disk was syncing.",
+        [("cpu", load.cpu_percent), ("disk", load.disk_percent)]
+            .map(|(resource, percent)| ([("resource", resource.to_owned())], f64::from(percent) / 100.0)),
+    );
+    let bottleneck = match load.bottleneck() {
+        Some(Bottleneck::Cpu) => "cpu",
+        Some(Bottleneck::Disk) => "disk",
+        None => "elsewhere",
+    };
+    let waiting = load.overload.iter().map(|overload| (bottleneck, overload.broker.to_string()));
+    let memory = load.shortages.iter().map(|it| ("memory", it.broker.map(|it| it.to_string()).unwrap_or_default()));
+    page.gauges(
+        "rookery_overloaded",
+        "Present while this node slows clients down, with the bottleneck and the broker that loads it most.",
+        BTreeSet::from_iter(waiting.chain(memory))
+            .into_iter()
+            .map(|(bottleneck, broker)| ([("bottleneck", bottleneck.to_owned()), ("broker", broker)], 1)),
+    );
+}

@@ -1,0 +1,57 @@
+//! Measures what loads this node and what limits it, for the status and the metrics.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rookery_base::disk::PacedDisk;
+use rookery_base::thread_times::{self, ThreadTimes};
+use rookery_broker::WorkerStats;
+use rookery_broker::budgets::Fill;
+use rookery_broker::core::{Backlog, Work};
+use rookery_cluster::join::load::{Load, Overload, Shortage};
+use tokio::time::sleep;
+
+use super::Host;
+use super::admin::Admin;
+use super::cells::Cells;
+
+/// The time over which the use of CPU and disk is measured.
+const MEASURE_EVERY: Duration = Duration::from_secs(2);
+
+/// Runs for ever.
+pub async fn watch(admin: Arc<Admin>, host: Arc<dyn Host>, disk: PacedDisk) {
+    let clock = host.clock();
+    let (mut cpu_time, mut threads) = (Duration::ZERO, ThreadTimes::new());
+    loop {
+        let (began, disk_before) = (clock.now(), disk.busy_time());
+        sleep(began.about(MEASURE_EVERY).lazily().since(began)).await;
+        let threads_before = std::mem::replace(&mut threads, host.thread_times(&mut cpu_time));
+        let elapsed = clock.now().since(began);
+        let percent = |busy: Duration| (100.0 * busy.div_duration_f64(elapsed).min(1.0)) as u32;
+        admin.links.set_load(Load {
+            cpu_percent: percent(thread_times::busiest(&threads_before, &threads)),
+            disk_percent: percent(disk.busy_time().saturating_sub(disk_before)),
+            overload: overload(backlog(&admin.cells)),
+            shortages: shortages(&admin.cells),
+        });
+    }
+}
+
+/// The clients that wait for admission at all workers.
+pub fn backlog(cells: &Cells) -> Backlog {
+    let of_cells = cells.all().filter_map(|cell| {
+        Some(Backlog::from_iter(cell.stats.lock().as_ref()?.workers.iter().map(WorkerStats::backlog)))
+    });
+    of_cells.collect()
+}
+
+fn overload(backlog: Backlog) -> Option<Overload> {
+    let waiting = Work::ALL.into_iter().map(|work| backlog.waiters(work) as u64).sum();
+    backlog.overload.map(|it| Overload { broker: it.broker, work: it.work.label().to_owned(), waiting })
+}
+
+fn shortages(cells: &Cells) -> Vec<Shortage> {
+    let buffers = cells.all().filter_map(|cell| Some(cell.stats.lock().as_ref()?.accountant.fill()));
+    let shortage = |fill: Fill| Shortage { part: fill.part.to_owned(), broker: fill.largest.map(|(broker, _)| broker) };
+    buffers.chain(cells.cluster().budgets.fills()).filter(|fill| fill.is_exhausted).map(shortage).collect()
+}
