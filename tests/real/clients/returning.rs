@@ -53,7 +53,7 @@ async fn all_in(cluster: &Cluster, subcommand: &str, ids: &[&String], when: &str
     for (id, client) in ids.iter().zip(CLIENTS) {
         let command = ["client", subcommand, "--output", "json"];
         let is_named = async || cluster.cli(1, &command).await.is_ok_and(|said| said.contains(*id));
-        until(&format!("`client {subcommand}` has {client:?} {when}"), is_named).await.unwrap();
+        until(&format!("`client {subcommand}` has {client:?} {when}"), is_named).await.expect("the client is named");
     }
 }
 

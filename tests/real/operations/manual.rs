@@ -58,6 +58,8 @@ async fn the_first_program_switches_its_lamp() {
     // The reader takes a moment to change terminals; the test waits for the subscription instead.
     let source = blocks(page, "python")[0].replace("8883", split(&node.mqtts).1);
     let source = source.replace("client.loop", "client.on_subscribe = lambda *_: print('subscribed')\nclient.loop");
+    // A shell starts background jobs with SIGINT ignored, and Python inherits that.
+    let source = format!("import signal\nsignal.signal(signal.SIGINT, signal.default_int_handler)\n{source}");
     let mut python = Command::new(tool("venv/bin/python"));
     python.args(["-uc", &source, lamp_token]).current_dir(&checkout);
     let mut lamp = Talker::start(&mut python);
