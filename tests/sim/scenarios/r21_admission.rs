@@ -49,6 +49,21 @@ fn r21_a_single_node_keeps_its_clients_through_a_pause() {
     );
 }
 
+#[test]
+fn r21_a_single_node_whose_worker_hangs_loses_its_lease_and_starts_again() {
+    scene_of(
+        |shape| shape.nodes = 1,
+        |s| {
+            let workers = s.machine(A).workers();
+            workers[0].stall(true);
+            s.must("it is not ready", 15_000, || !s.is_ready(A));
+            workers[0].stall(false);
+            s.must("it is ready again", 15_000, || s.is_ready(A));
+            s.end();
+        },
+    );
+}
+
 /// The exception for a single node ends as soon as there is another.
 #[test]
 #[ignore = "cluster: a further scenario"]

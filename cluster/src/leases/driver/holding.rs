@@ -255,7 +255,9 @@ impl Lease {
     }
 
     fn lapsed(&self) {
-        let lapsed = self.0.status.send_if_modified(|s| !self.may_serve() && std::mem::take(&mut s.held));
+        // Not `may_serve`: it may read the status, which is locked here.
+        let has_expired = || self.0.clock.now() >= self.serving_until();
+        let lapsed = self.0.status.send_if_modified(|s| has_expired() && std::mem::take(&mut s.held));
         if lapsed {
             self.0.stats.lapsed.fetch_add(1, Ordering::Relaxed);
             warn!(group = %self.0.group, "the lease expired; the clients that depend on it are not served until it is renewed");
