@@ -14,6 +14,8 @@ const RULE_BYTES: usize = 32;
 const BASE_BYTES: usize = 128;
 /// Maximum number of filters into which [`ReadRights::narrow`] splits one.
 const NARROWED_FILTERS: usize = 64;
+/// Maximum number of intersections that it computes for one list of rules. Every replica does that work while it applies.
+const NARROWING_STEPS: usize = 1024;
 
 /// Lists of rules, each of which must allow a topic. In a list, the first matching rule decides.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +39,9 @@ impl ReadRights {
         let mut parts = BTreeSet::from([filter.clone()]);
         for rules in &self.0 {
             let allowed = rules.iter().filter(|rule| rule.allows);
+            if allowed.clone().count() * parts.len() > NARROWING_STEPS {
+                continue;
+            }
             let narrowed = allowed.flat_map(|rule| parts.iter().filter_map(|part| intersection(part, &rule.filter)));
             let narrowed = BTreeSet::from_iter(narrowed.map(Arc::from));
             if narrowed.len() <= NARROWED_FILTERS {
@@ -65,6 +70,16 @@ mod tests {
     fn acl() -> impl Strategy<Value = Acl> {
         (vec(FILTER, 0..4), vec(FILTER, 0..2))
             .prop_map(|(subscribe, deny)| TopicRules { publish: Vec::new(), subscribe, deny }.acl(&Variables::of("c")))
+    }
+
+    #[test]
+    fn a_list_that_is_too_long_does_not_narrow() {
+        let narrowed = |rules: usize| {
+            let list = (0..rules).map(|n| Rule { filter: format!("{n}/open").into(), allows: true });
+            Vec::from_iter(ReadRights([list.collect()].into()).narrow(&"0/#".into()))
+        };
+        assert_eq!(narrowed(NARROWING_STEPS), ["0/open".into()]);
+        assert_eq!(narrowed(NARROWING_STEPS + 1), ["0/#".into()]);
     }
 
     proptest! {
