@@ -23,7 +23,7 @@ struct Share<T> {
     /// The number of items here and in all parts.
     waiting: usize,
     used: Duration,
-    /// What the part that was served last had used. A part that was idle starts from here, so it cannot save up time.
+    /// The time used by the part that was served last. An idle part restarts from this value, so idling earns no credit.
     virtual_time: Duration,
 }
 

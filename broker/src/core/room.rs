@@ -47,8 +47,8 @@ impl Room {
         self.pool.as_ref().map_or(usize::MAX, |pool| pool.room(broker))
     }
 
-    /// Takes the connections for which more than [`LARGE_BYTES`] wait, at each tick. Returns those that keep the other
-    /// clients of their broker from getting large messages.
+    /// Called at each tick with the connections that have more than [`LARGE_BYTES`] buffered. Returns the connections
+    /// that have freed nothing for [`BLOCKS_AT_MOST`] while their broker had no room for large messages.
     pub fn blockers(&mut self, now: Moment, holders: Vec<(BrokerId, ConnKey, usize)>) -> Vec<ConnKey> {
         let before = std::mem::take(&mut self.holders);
         let mut rooms = BTreeMap::new();

@@ -1,11 +1,11 @@
-//! Lets those go on that wait at a gate, as far as it has room (R21).
+//! Resumes the clients that wait at a gate, while the gate has room (R21).
 
 use rookery_base::clock::Moment;
 
 use super::gates::{GateId, Turn, Waiting};
 use super::{Core, Effect};
 
-/// A publisher that has to wait keeps the rest of its last read. Reads get shorter, so that all of them keep about this
+/// The worker buffers the unprocessed input of each waiting publisher. It shortens its reads to keep the total near this
 /// many bytes.
 const UNREAD_BYTES: usize = 4 << 20;
 /// The shortest read.

@@ -74,8 +74,8 @@ impl Proposal {
     }
 }
 
-/// How far the proposals of one group have come. They are answered in order, so one that waits behind answered ones is
-/// slow and not lost. Proposing it again would only add to the load.
+/// How far the proposals of one group have come. They commit in order, so while earlier proposals are committing, a
+/// later one is only delayed. Proposing it again would only add to the load.
 #[derive(Default)]
 struct Progress {
     /// The number of the last proposal.

@@ -250,8 +250,8 @@ pub struct ClaimRequest {
     pub watched: Option<Bytes>,
     /// Whether it may wait up to `limits::CLAIM_TIMEOUT_IN_STORM`. Then the worker must abandon it when nobody waits.
     pub patient: bool,
-    /// If the client has waited long for admission: the last epoch of its shard that this node knew when it came. The claim
-    /// displaces no later connection (R5).
+    /// Set if the client has waited long for admission. It is the shard's latest epoch that this node knew when the
+    /// client arrived. The claim cannot displace a connection with a later epoch (R5).
     pub epoch_at_arrival: Option<Epoch>,
     /// Who claims.
     pub ownership: Ownership,

@@ -1,4 +1,4 @@
-//! The part of a node's [report](super::reach::Report) that says what loads it, and what limits it.
+//! A node's load and bottleneck, as sent in its [report](super::reach::Report).
 
 use bytes::Bytes;
 use rookery_base::ids::BrokerId;

@@ -1,4 +1,4 @@
-//! One broker at one gate: its window, and those who wait for room in it.
+//! One broker's window at a gate, and its queue of waiting clients.
 
 use std::collections::VecDeque;
 use std::time::Duration;

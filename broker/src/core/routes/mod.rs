@@ -130,7 +130,7 @@ impl Routes {
     }
 
     /// A route is *stalled* if its destination has accepted nothing for seconds, though it has enough work. Further
-    /// publishes for it stay away from the gate, where they would take the room of those for other shards. Returns how
+    /// publishes for it wait outside the gate, so that they do not block publishes for other shards. Returns how
     /// long the destination has been silent.
     #[inline]
     pub fn stalled_for(&self, route: RouteIndex, now: Moment) -> Option<Duration> {

@@ -271,8 +271,8 @@ impl<'a> Message<'a> {
         (self.properties.len() > LARGE_BYTES).then(|| self.properties.parts().concat())
     }
 
-    /// For each large part, its copies use the equal bytes that `find` returns, or else those that `add` returns. The
-    /// message must not change afterwards.
+    /// Makes copies of this message share each large part. `find` looks up a buffer with the same content, and `add`
+    /// stores the part if there is none. The message must not change afterwards.
     pub fn share_large_parts(&mut self, find: impl Fn(&[u8]) -> Option<Bytes>, add: impl Fn(Bytes) -> Bytes) {
         if self.payload.len() > LARGE_BYTES {
             let own = self.shared.take();

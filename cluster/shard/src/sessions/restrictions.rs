@@ -3,7 +3,7 @@
 //!
 //! Rules:
 //! 1. The next connection may have other rights, so its claim suspends the restriction.
-//! 2. If that connection needs one, it stores its own before CONNACK.
+//! 2. If the new connection needs a restriction, it stores one before CONNACK.
 //! 3. A suspended restriction ends with a connection that was served, and applies again after one that was not.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -219,7 +219,7 @@ impl Store {
         self.shared.table.write().assign(broker, namespace);
     }
 
-    /// Checks that the broker may store this message, which begins with its [`Publisher`](super::Publisher).
+    /// Checks that the broker may store this message. Its first bytes are the encoded [`Publisher`](super::Publisher).
     ///
     /// # Errors
     /// [`RetainedFull`].
