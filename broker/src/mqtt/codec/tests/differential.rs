@@ -82,8 +82,13 @@ fn has_binary_password(packet: &Packet) -> bool {
     std::str::from_utf8(password).is_err()
 }
 
+/// The other library knows neither MQTT 3.1 nor the flag for bridges.
+fn has_dialect(packet: &Packet) -> bool {
+    matches!(packet, Packet::Connect(p) if p.dialect != Dialect::default())
+}
+
 fn agree(packet: &Packet, bytes: &[u8]) {
-    if has_binary_password(packet) {
+    if has_binary_password(packet) || has_dialect(packet) {
         return;
     }
     let Some(expected) = to_other(packet) else { return };
