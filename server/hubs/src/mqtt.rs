@@ -145,10 +145,12 @@ async fn admit(hubs: &Arc<Hubs>, arrival: &Arrival, mut connect: Connect) -> Res
     let new_id = || new_client_id(hubs.parts.clock.wall(), &*hubs.parts.rng);
     let id = if connect.client_id.is_empty() { new_id() } else { connect.client_id.clone() };
     let tolerance = Tolerance::of(&connect);
+    let withholds = |reason| {
+        hubs.parts.state.borrow().cluster_settings().closes_on_transient() && tolerance.withholds(reason, false)
+    };
     let refuse = |label, why: Refused| {
         arrival.refuse(hubs, &id, label, &why.what);
-        if hubs.parts.state.borrow().cluster_settings().closes_on_transient() && tolerance.withholds(why.reason, false)
-        {
+        if withholds(why.reason) {
             return None;
         }
         let mut connack = Box::new(Connack::new(false, why.reason));
@@ -172,7 +174,10 @@ async fn admit(hubs: &Arc<Hubs>, arrival: &Arrival, mut connect: Connect) -> Res
         user_properties: &connect.properties.user_properties,
     };
     let welcome = arrival.welcome(hubs, &source, Some(mqtt)).await;
-    let Welcome { mut profile, groups, verdict } = welcome.map_err(|unwelcome| Some(refusal(unwelcome, version)))?;
+    let Welcome { mut profile, groups, verdict } = welcome.map_err(|unwelcome| {
+        let is_withheld = is_outage(&unwelcome) && withholds(ReasonCode::SERVER_UNAVAILABLE);
+        (!is_withheld).then(|| refusal(unwelcome, version))
+    })?;
     let (allowed, clean_start) = (profile.clone(), connect.clean_start);
     let refuse = |label, why: Refused| {
         // Otherwise the client may have a session, which has its own `disconnected`.
@@ -216,6 +221,11 @@ async fn admit(hubs: &Arc<Hubs>, arrival: &Arrival, mut connect: Connect) -> Res
     let (settings, is_present) = (by.settings, connack.session_present && !is_same_client);
     let terms = Terms { version, settings, max_packet, max_publishes, is_present, is_new };
     Ok(Admission { link, terms, connack, groups, subscriptions })
+}
+
+/// Whether the connect handler has failed without choosing a code. The client should then try again.
+fn is_outage(Unwelcome { problem, verdict }: &Unwelcome) -> bool {
+    problem.status >= 500 && verdict.mqtt.as_ref().is_none_or(|mqtt| mqtt.code.is_none())
 }
 
 /// The CONNACK for what the connect handler has refused.

@@ -89,6 +89,20 @@ test("an MQTT client is in its first groups when the handler learns that it has 
   }
 });
 
+test("an MQTT client returns by itself after an outage of the connect handler", async (t) => {
+  const made = await hub(t, "outage");
+  const connections = new Set();
+  const app = express()
+    .options("/:event", (_, response) => response.set("WebHook-Allowed-Origin", "*").end())
+    .post("/connect", ({ headers }, response) => {
+      connections.add(headers["ce-physicalconnectionid"]);
+      response.status(connections.size === 1 ? 503 : 204).end();
+    });
+  await rookery("hub", "handler", "set", "outage", "--url", `${await listen(t, app)}/{event}`, "--system-events", "connect");
+  await made.device(2, {}, { reconnectPeriod: 50 });
+  assert.equal(connections.size, 2);
+});
+
 test("a reliable connection does not move while a request is open", async (t) => {
   const made = await handled(t, "moving");
   const ws = await made.json(1, {}, RELIABLE);
