@@ -58,7 +58,7 @@ impl MessageStores {
     /// No store is open yet.
     pub fn new(config: StoresConfig) -> Self {
         let (budget, copies) = (Budget::new(config.memory), CopyService::new(config.clock.clone()));
-        let node = Arc::new(Shared { config, disk_work: tokio::sync::Mutex::default() });
+        let node = Arc::new(Shared { config, disk_work: tokio::sync::Mutex::default(), flushing: Mutex::default() });
         Self { node, budget, copies, open: tokio::sync::Mutex::default(), upkeep: Mutex::default() }
     }
 

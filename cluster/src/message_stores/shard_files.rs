@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join;
+use parking_lot::Mutex;
 use rookery_base::blocking::blocking_io;
 use rookery_base::clock::Moment;
 use rookery_base::consensus::{BoxFuture, SnapshotFiles};
@@ -43,6 +44,9 @@ pub(super) struct Shared {
     pub(super) config: StoresConfig,
     /// Held while files are rewritten or checked, and during the pause that follows.
     pub(super) disk_work: tokio::sync::Mutex<()>,
+    /// Held while recent messages are moved to a file. Shards fill up at the same rate, so they all want that at once.
+    /// A thread for each would take the CPU from commits and leases, and hold a file in memory.
+    pub(super) flushing: Mutex<()>,
 }
 
 /// The messages of one replica.
@@ -87,10 +91,11 @@ impl ShardFiles {
     }
 
     /// After a failure, the next round asks again.
-    async fn run_flushes(&self) {
+    async fn run_flushes(self: &Arc<Self>) {
         loop {
             self.store.flush_due.notified().await;
-            self.logged(self.with_store(|store| store.flush(None)).await);
+            let files = self.clone();
+            self.logged(blocking_io(move || files.flush(None)).await);
         }
     }
 
@@ -252,6 +257,7 @@ struct Left {
 
 impl SnapshotFiles for ShardFiles {
     fn flush(&self, snapshot: Option<&[u8]>) -> io::Result<()> {
+        let _turn = self.node.flushing.lock();
         self.store.flush(snapshot.map(self.node.config.retention_of).transpose()?.as_ref())
     }
 
