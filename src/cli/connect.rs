@@ -268,7 +268,7 @@ impl Api {
             .is_ok_and(|it| it.claims.json().is_ok_and(|it: serde_json::Value| it.get("topicAcl").is_some()))
         {
             return Err(Failure::refused("this is the token of an MQTT client, not an API token")
-                .hint("`rookery token create` makes one"));
+                .hint("`rookery token create` creates one"));
         }
         let bearer = format!("Bearer {token}").parse().map_err(|_| Failure::usage("the API token is not one line"))?;
         let ca = match ca {

@@ -202,7 +202,7 @@ fn existing<'a>(contexts: &'a Contexts, name: &str, file: &Path) -> Result<(&'a 
     let found = contexts.context.get_key_value(name).map(|(name, context)| (name.as_str(), context));
     found.ok_or_else(|| {
         Failure::usage(format!("there is no context {name:?} in {}: {}", file.display(), contexts.names()))
-            .hint("`rookery context add` makes one")
+            .hint("`rookery context add` creates one")
     })
 }
 

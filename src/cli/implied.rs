@@ -75,7 +75,9 @@ fn only(kind: &str, mut names: Vec<String>) -> Result<String, Failure> {
     names.truncate(NAMED as usize);
     match &names[..] {
         [one] => Ok(one.clone()),
-        [] => Err(Failure::usage(format!("there is no {kind} yet")).hint(format!("`rookery {kind} create` makes one"))),
+        [] => {
+            Err(Failure::usage(format!("there is no {kind} yet")).hint(format!("`rookery {kind} create` creates one")))
+        }
         _ => Err(Failure::usage(format!("there are several {kind}s, such as {}", names.join(", ")))
             .hint(format!("choose one with --{kind}"))),
     }

@@ -35,7 +35,7 @@ impl Confirmation {
             .map_err(Failure::refused)?;
         match answer.trim().to_lowercase().as_str() {
             "y" | "yes" => Ok(()),
-            _ => Err(Failure::refused("the answer was not yes: nothing was changed")),
+            _ => Err(Failure::refused("not confirmed: nothing was changed")),
         }
     }
 }

@@ -145,7 +145,7 @@ impl Core {
         }
         for route in &matches.routes {
             match self.routes.holder(*route) {
-                Holder::Worker(worker) => subscribers.push(format!("some at worker {worker} of this node")),
+                Holder::Worker(worker) => subscribers.push(format!("clients at worker {worker} of this node")),
                 Holder::Peer(node) => subscribers.push(format!("some at node {node}")),
                 Holder::Store | Holder::Shard(_) | Holder::FullQueues(_) | Holder::Fanout(..) => {}
             }

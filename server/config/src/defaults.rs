@@ -144,8 +144,8 @@ pub const FIELDS: &[Field] = &[
         key: "listeners.tls_cert",
         kind: Kind::Path,
         default: "",
-        doc: "PEM file with the certificate chain for clients, the server's own certificate first. It must cover \
-              `*.NAMESPACE.DOMAIN` for each namespace in use. Empty: the cluster's own CA signs a certificate. Set it \
+        doc: "PEM file with the certificate chain for clients, the server's own certificate first. Broker host names \
+              that it does not cover get a certificate from the cluster's CA, as all do if it is empty. Set it \
               together with `listeners.tls_key`. The node uses changed files without a restart, unless they are \
               invalid.",
     },

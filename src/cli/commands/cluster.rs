@@ -151,7 +151,7 @@ pub enum ClusterCommand {
     /// Create a new cluster from this node's data, after most nodes of the old cluster are permanently lost. Stop the node
     /// first. Says what may be missing, and asks for confirmation.
     Recover {
-        /// Confirm that the old cluster is given up.
+        /// Confirm that you abandon the old cluster.
         #[arg(long)]
         force: bool,
         #[command(flatten)]
@@ -260,7 +260,7 @@ fn recover(output: Output, force: bool, authority: RestoreFlags, node: &NodeSett
     recover::check_force(force)?;
     let recovered = serve::recover(node.config.as_deref(), &node.settings, authority.choices(), recover::confirmed)?;
     let (founded, at, Recovered { contents, aside }) =
-        recovered.ok_or_else(|| Failure::refused("the answer was not yes: nothing was changed"))?;
+        recovered.ok_or_else(|| Failure::refused("not confirmed: nothing was changed"))?;
     tell(&format!("recovered: {}. The old data is in {}", summed_up(&contents), aside.display()));
     authority.tell(&contents);
     print_founded(output, node, &founded, &at);

@@ -75,7 +75,7 @@ pub enum CredentialCommand {
         #[arg(long)]
         details: bool,
         /// A TOKEN has about 300 characters. A PASSWORD has 26, for devices that cannot hold a token. MTLS: a certificate
-        /// with its private key. Default: a token, or a certificate if that is all that the broker wants.
+        /// with its private key. Default: a token, or a certificate if the broker accepts only certificates.
         #[arg(long = "type", value_parser = ["TOKEN", "PASSWORD", "MTLS"], ignore_case = true)]
         kind: Option<String>,
         /// For a certificate: a PEM file with a signing request, whose key it is for. Its client needs --client-id.
@@ -249,7 +249,7 @@ pub fn show_credentials(output: Output, details: bool, issued: &IssueReply) {
         // PEM readers take certificate and key from the same file, and skip any text outside the PEM blocks.
         Output::Table if issued.credentials.iter().any(|c| c.token.starts_with("-----BEGIN")) => {
             for c in &issued.credentials {
-                let until = c.expires_on.as_ref().map_or("without an end".to_owned(), |on| format!("until {on}"));
+                let until = c.expires_on.as_ref().map_or("no expiry".to_owned(), |on| format!("until {on}"));
                 output::print(&format!("# client ID {}, credential {}, {until}", plain(&c.client_id), c.jti));
                 output::print(c.token.trim_end());
             }

@@ -116,7 +116,7 @@ pub enum KeyCommand {
 
 #[derive(Debug, Subcommand)]
 pub enum HandlerCommand {
-    /// Add an event handler behind the others, or replace the one with its name.
+    /// Append an event handler, or replace the one with its name.
     Set {
         #[command(flatten)]
         which: Which,

@@ -37,7 +37,7 @@ pub enum ImportCommand {
         of: Of,
         #[command(flatten)]
         choices: Choices,
-        /// Only show what would be made. This needs no cluster.
+        /// Only show what would be imported. This needs no cluster.
         #[arg(long)]
         dry_run: bool,
     },
@@ -52,7 +52,7 @@ pub struct Choices {
     /// Do not import its bridges. While the mosquitto runs, both would use the same client IDs.
     #[arg(long)]
     no_bridges: bool,
-    /// Carry `allow_anonymous true` over even if mosquitto listens only on its own machine.
+    /// Import `allow_anonymous true` even if mosquitto listens only on localhost.
     #[arg(long)]
     anonymous: bool,
 }
@@ -69,7 +69,7 @@ pub fn run(
         of.broker, of.namespace
     );
     if options.output == Output::Table {
-        for (title, lines) in [("To make:", &plan.makes), ("Not carried over:", &plan.left_out)] {
+        for (title, lines) in [("To import:", &plan.makes), ("Not imported:", &plan.left_out)] {
             output::print(&lines.iter().fold(title.to_owned(), |all, line| format!("{all}\n  {}", plain(line))));
         }
     }

@@ -97,7 +97,7 @@ pub enum IngestCommand {
     Describe(Which),
     /// Show the lag, the backlog, dead letters and errors, of all nodes.
     Status(Which),
-    /// Change settings. A new destination also gets what waits for its delivery.
+    /// Change settings. The backlog goes to the new destination.
     Update {
         #[command(flatten)]
         which: Which,

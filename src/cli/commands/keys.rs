@@ -31,7 +31,7 @@ pub enum KeyCommand {
         #[arg(long, conflicts_with = "overlap")]
         now: bool,
     },
-    /// Remove a retired key before its time. Tokens that it signed are refused, and their connections are closed.
+    /// Remove a retired key before it expires. Tokens that it signed are refused, and their connections are closed.
     RemoveKey {
         #[command(flatten)]
         which: WhichBroker,

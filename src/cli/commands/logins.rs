@@ -42,7 +42,7 @@ pub struct LoginRules {
     /// A topic filter to subscribe to, with the same rules as --publish.
     #[arg(long, value_name = "FILTER")]
     subscribe: Vec<String>,
-    /// Let clients choose their IDs. The login then proves a name: the claim of --client-id-claim, or the user name.
+    /// Let clients choose their IDs. A client is then authenticated as a name: the claim of --client-id-claim, or the user name.
     #[arg(long)]
     any_client_id: bool,
     /// Turn external authentication off, and close the connections that used it.

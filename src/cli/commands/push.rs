@@ -30,7 +30,7 @@ pub struct DeadLetters {
     /// The dead-letter topic, for messages that the URL does not accept. Without one (""), they are retried until it does.
     #[arg(long, value_name = "TOPIC")]
     dead_letter_topic: Option<String>,
-    /// How often a request may fail before its messages go to that topic, from 2 to 1000. A new subscription has 10.
+    /// Attempts before a request's messages go to that topic, from 2 to 1000. A new subscription has 10.
     #[arg(long, value_name = "NUMBER")]
     attempts: Option<u32>,
 }
@@ -61,7 +61,7 @@ pub enum PushCommand {
     },
     /// Describe a push subscription: its state, its backlog and its last error.
     Describe(Which),
-    /// Change where the messages go. Those that wait go there too.
+    /// Change the destination, also for queued messages.
     Update {
         #[command(flatten)]
         which: Which,

@@ -71,5 +71,5 @@ pub fn readiness(is_connected: bool, qos: u8, waiting: u64) -> String {
         (false, 0) => "offline, so it would miss the message",
         (false, _) => "offline; the message would be queued",
     };
-    format!("QoS {qos}, {state}, {waiting} messages wait for it")
+    format!("QoS {qos}, {state}, {waiting} messages queued")
 }

@@ -65,7 +65,7 @@ impl Caller {
         let broker = self.broker(target)?.id;
         let no_token = || {
             ApiError::forbidden(
-                "only an API token or a client's credential can publish and subscribe: `rookery token create` makes one",
+                "only an API token or a client's credential can publish and subscribe: `rookery token create` creates one",
             )
         };
         self.messages.node().admit_program(broker, self.token.as_ref().ok_or_else(no_token)?).ok_or_else(broker_gone)
@@ -173,7 +173,7 @@ impl Caller {
 
     /// The caller's API token, and its text.
     pub(crate) fn own_token(&self) -> ApiResult<(&ApiToken, &str)> {
-        let missing = || ApiError::precondition("this needs an API token: `rookery token create NAME` makes one");
+        let missing = || ApiError::precondition("this needs an API token: `rookery token create NAME` creates one");
         self.token.as_deref().zip(self.call.token.as_deref()).ok_or_else(missing)
     }
 

@@ -128,7 +128,7 @@ impl Plan {
         };
         let passwords = options.value("password_file").map(|name| lines(files, name)).transpose()?;
         self.add_users(passwords.as_deref().unwrap_or_default(), users)?;
-        self.makes.push(format!("topics of every user: {}", described(&patterns)?));
+        self.makes.push(format!("ACL for all users: {}", described(&patterns)?));
         let has_anonymous = options.flag("allow_anonymous")? && self.broker.auth_type != "MTLS" && !is_id_the_name;
         self.left_out.extend((has_anonymous && !is_open).then(|| GUARDED.to_owned()));
         if has_anonymous && is_open {
@@ -174,7 +174,7 @@ impl Plan {
             }
         }
         let with_topics = self.users.iter().filter(|it| it.topics.is_some()).count();
-        self.makes.push(format!("users: {}; with topics of their own: {with_topics}", self.users.len()));
+        self.makes.push(format!("users: {}; with their own ACL: {with_topics}", self.users.len()));
         self.users.iter().try_for_each(|user| checked(user).map(drop).map_err(|why| why.to_string()))
     }
 

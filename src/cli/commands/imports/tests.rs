@@ -37,8 +37,8 @@ fn a_plan_says_what_it_makes_and_what_it_leaves_out() {
     assert_eq!(
         plan.makes,
         [
-            "users: 1; with topics of their own: 1",
-            "topics of every user: publish ${username}/${clientid}; subscribe ${clientid}",
+            "users: 1; with their own ACL: 1",
+            "ACL for all users: publish ${username}/${clientid}; subscribe ${clientid}",
             "anonymous clients: subscribe news, ${clientid}",
             "forbidden messages are dropped, and their clients stay connected",
             "limit max_qos=1",

@@ -28,7 +28,7 @@ pub struct Settings {
     /// Acknowledge a frame only when a second node has it on its disk too.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     replicated: Option<bool>,
-    /// What is made of each segment, separated by commas. A new ingest has all three.
+    /// The outputs for each segment, separated by commas. A new ingest has all three.
     #[arg(long, value_delimiter = ',', value_parser = ["segments", "parquet", "views"])]
     outputs: Vec<String>,
     /// The URL of a store other than Amazon's. Its host name may begin with {bucket}. An update keeps each S3 setting

@@ -20,7 +20,7 @@ pub struct Hashing {
     /// The algorithm of the column `password_hash`. bcrypt and the hashes of mosquitto need none.
     #[arg(long, value_parser = ["plain", "bcrypt", "md5", "sha1", "sha256", "sha512", "pbkdf2-sha1", "pbkdf2-sha256", "pbkdf2-sha512"])]
     hash: Option<String>,
-    /// For MD5 and SHA: whether the salt stands before or behind the password.
+    /// For MD5 and SHA: whether the salt is a prefix or a suffix of the password.
     #[arg(long, value_parser = ["prefix", "suffix", "disable"], requires = "hash")]
     salt_position: Option<String>,
     /// For PBKDF2: the number of iterations.

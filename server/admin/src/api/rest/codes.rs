@@ -25,21 +25,18 @@ const NOT_FOUND: Code =
     code(1010, 404, "the message names something that does not exist, or that the API token does not cover");
 const EXISTS: Code = code(1011, 400, "the name is taken");
 const PRECONDITION: Code =
-    code(1012, 409, "the present state does not allow it: a namespace still has brokers, for example");
+    code(1012, 409, "the current state does not allow the request, such as deleting a namespace with brokers");
 const LIMIT: Code = code(1013, 409, "a limit is reached");
-pub const CHANGED: Code = code(1014, 412, "it was changed since the response whose `etag` is in `if-match`");
+pub const CHANGED: Code = code(1014, 412, "the resource has changed since the `etag` in `if-match`");
 pub const UNAVAILABLE: Code = code(2000, 503, "nothing was changed; try again");
-const NO_MAJORITY: Code =
-    code(2001, 503, "nothing was changed; trying again does not help until the nodes that the message names run");
-const UNKNOWN: Code =
-    code(2002, 504, "it may have been done; send the same request again, with the same `Idempotency-Key`");
-const NOT_EVERYWHERE: Code =
-    code(2003, 504, "it is done and stays done, but some nodes may not respect it yet; the message says more");
-const INTERNAL: Code = code(2004, 500, "the node has a fault");
-pub const NO_MESSAGE: Code = code(3000, 400, "the broker takes no such message or subscription");
+const NO_MAJORITY: Code = code(2001, 503, "no quorum, so nothing was changed; start the nodes that the message names");
+const UNKNOWN: Code = code(2002, 504, "the outcome is unknown; retry with the same `Idempotency-Key`");
+const NOT_EVERYWHERE: Code = code(2003, 504, "the change is committed, but some nodes have not confirmed it");
+const INTERNAL: Code = code(2004, 500, "internal error");
+pub const NO_MESSAGE: Code = code(3000, 400, "the broker does not accept this message or subscription");
 pub const TOPIC: Code =
     code(3001, 403, "the credential does not allow the topic, or the broker's hook dropped the message");
-pub const TOO_FAST: Code = code(3002, 429, "more than the broker allows now: go slower");
+pub const TOO_FAST: Code = code(3002, 429, "a rate limit or quota is exceeded; retry later");
 pub const MAYBE_PUBLISHED: Code = code(3003, 504, "the message may have been published, or not");
 pub const NOBODY: Code = code(3004, 404, "nobody subscribes to the topic, so no client can respond");
 pub const NO_ANSWER: Code = code(3005, 504, "the message was published, and no client responded in time");
@@ -49,7 +46,7 @@ const UNAUTHENTICATED: Code = code(10_000, 403, "the API token is not valid");
 const FORBIDDEN: Code = code(10_001, 403, "the API token does not allow this");
 pub const NO_TOKEN: Code = code(10_002, 401, "the request has no API token");
 pub const TOO_MANY: Code =
-    code(10_003, 429, "too many wrong API tokens came from your address; a valid one is accepted all the same");
+    code(10_003, 429, "too many wrong API tokens came from your address; a valid token is still accepted");
 pub const CREDENTIAL: Code = code(10_004, 403, "the client's credential is not valid for this broker and client ID");
 
 /// All codes, by number.

@@ -30,7 +30,7 @@ view!(admin::Client as "Client", |it| {
     credential,
     /// How long its session outlives the connection, seconds.
     session_expiry,
-    /// How many messages wait for it.
+    /// How many messages are queued for it.
     queued,
     /// How many messages it has yet to acknowledge.
     unacknowledged,

@@ -194,7 +194,7 @@ pub fn register(catalog: &mut Catalog) {
         /// Describes the settings of an ingest.
         GET BROKER_PATH "/ingests/{ingest}", describeIngest:
         describe(IngestRequest { namespace: NAMESPACE, broker: BROKER, name: NAME });
-        /// Changes settings. What is not given stays as it is. A new destination also gets what waits for its delivery.
+        /// Changes settings. What is not given stays as it is. The backlog goes to the new destination.
         /// An `s3_` field that is null or empty is removed.
         PATCH BROKER_PATH "/ingests/{ingest}", updateIngest: update(ChangeIngestRequest {
             ingest.namespace: NAMESPACE, ingest.broker: BROKER, ingest.name: NAME, destination.url: DESTINATION,

@@ -51,7 +51,7 @@ const NAME: Field = path("link", Kind::Name, "The name of a bridge.");
 const URL: Field = body("url", Kind::Text, "The other broker: mqtts://, wss://, mqtt:// or ws://, its host and port.");
 const VERSION: Field =
     body("mqtt_version", Kind::Word(&["5.0", "3.1.1"]), "Without it, the bridge keeps its version. A new one has 5.0.");
-const CLIENT_ID: Field = body("client_id", Kind::Text, "Without it, the bridge keeps its client ID, or makes one up.");
+const CLIENT_ID: Field = body("client_id", Kind::Text, "Without it, the bridge keeps its client ID, or generates one.");
 const USER_NAME: Field = body("user_name", Kind::Text, "The link's user name there.");
 const PASSWORD: Field = body("password", Kind::Text, "Its password or token. It is never shown.");
 const CA: Field = body("ca", Kind::Text, "The CAs of the server's certificate, as PEM.");
