@@ -2,6 +2,8 @@
 //!
 //! A whole fleet may have one identity, so one identity may use the whole limit. But against the others it counts for
 //! only half of the limit. They always have the other half, and the total stays within one and a half times the limit.
+//!
+//! A node's memory cannot be exceeded like that. There, the largest identity leaves a [`reserve`] to the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,6 +12,11 @@ const LEAST_SHARED: u64 = 8;
 /// An identity with half of the limit is among this many of the highest magnitude. Each of them has more than a quarter,
 /// so with more of them nobody would have room.
 const CANDIDATES: usize = 6;
+
+/// What the largest identity of a broker that holds `held` must leave free of the broker's share: an eighth of it.
+pub fn reserve(held: usize) -> usize {
+    held / 7
+}
 
 /// How much of one resource each identity holds.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,13 +55,23 @@ impl<I: Copy + Ord> Holdings<I> {
 
     /// The total up to which `identity` may add more: `limit`, plus what another identity holds beyond half of it.
     pub fn limit_for(&self, identity: Option<I>, limit: u64) -> u64 {
-        let candidates = self.by_magnitude.iter().rev().take(CANDIDATES);
-        match candidates.filter_map(|(_, it)| Some((*self.amounts.get(it)?, *it))).max() {
-            Some((amount, largest)) if Some(largest) != identity && limit >= LEAST_SHARED => {
-                limit.saturating_add(amount.min(limit).saturating_sub(limit.div_ceil(2)))
+        match self.largest() {
+            Some(largest) if Some(largest) != identity && limit >= LEAST_SHARED => {
+                limit.saturating_add(self.amount(largest).min(limit).saturating_sub(limit.div_ceil(2)))
             }
             _ => limit,
         }
+    }
+
+    /// The identity that holds the most. If many hold about the same, one of them.
+    pub fn largest(&self) -> Option<I> {
+        let candidates = self.by_magnitude.iter().rev().take(CANDIDATES);
+        candidates.map(|(_, it)| (self.amount(*it), *it)).max().map(|(_, it)| it)
+    }
+
+    /// What `identity` holds.
+    pub fn amount(&self, identity: I) -> u64 {
+        self.amounts.get(&identity).copied().unwrap_or(0)
     }
 
     /// The identities that hold anything, with their amounts.

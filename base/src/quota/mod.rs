@@ -1,10 +1,11 @@
 //! Shares a resource of a node, such as requests or bytes, between its tenants. [`Ledger`] is pure, and has the rule.
 //! [`Quota`] adds a lock, permits that give back what they hold, and waiting. [`FairQueue`] shares the time of threads.
-//! [`Window`] bounds the work in flight by its delay.
+//! [`RoundRobin`] shares a queue of equal items. [`Window`] bounds the work in flight by its delay.
 
 mod fair;
 mod holdings;
 mod ledger;
+mod round_robin;
 mod window;
 
 use std::collections::BTreeMap;
@@ -14,8 +15,9 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 pub use self::fair::FairQueue;
-pub use self::holdings::Holdings;
+pub use self::holdings::{Holdings, reserve};
 pub use self::ledger::{Exceeded, Holder, Ledger, Limits, Tier};
+pub use self::round_robin::RoundRobin;
 pub use self::window::{STALLED_AFTER, Ticket, Window};
 
 /// One resource. Its clones are the same quota.

@@ -15,6 +15,7 @@ const PURE: &[&str] = &[
     "base/src/quota/fair",
     "base/src/quota/holdings",
     "base/src/quota/ledger",
+    "base/src/quota/round_robin",
     "base/src/quota/window",
     "base/src/rate",
     "base/src/small_map",
