@@ -6,6 +6,7 @@
 
 mod charge;
 mod shares;
+mod stored;
 #[cfg(test)]
 mod tests;
 mod unauthenticated;
@@ -17,10 +18,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 use rookery_base::ids::{AccountId, BrokerId};
 use rookery_base::quota::Holder;
+use rookery_shard::footprint::Stored;
+use rookery_shard::worker_api::Owner;
 
 pub use self::charge::{Charge, FREE_BYTES, Hold, NoMemory};
 pub use self::shares::Holders;
 use self::shares::Shares;
+use self::stored::StoredShares;
 use self::unauthenticated::Unauthenticated;
 pub(crate) use self::worker::WorkerBudget;
 use crate::core::MemoryBudget;
@@ -49,7 +53,7 @@ pub struct Budgets {
     unauthenticated: Mutex<Unauthenticated>,
     shares: Mutex<Shares>,
     /// What the node's replicas of shards hold.
-    stored: Mutex<Shares>,
+    stored: Mutex<StoredShares>,
     evicted: AtomicU64,
     refused: AtomicU64,
 }
@@ -91,7 +95,7 @@ impl Budgets {
         Arc::new(Self {
             unauthenticated: Unauthenticated::new(unauthenticated).into(),
             shares: Shares::new(clients, holders.clone()).into(),
-            stored: Shares::new(sessions, holders).into(),
+            stored: StoredShares::new(sessions, holders).into(),
             evicted: AtomicU64::new(0),
             refused: AtomicU64::new(0),
         })
@@ -102,16 +106,16 @@ impl Budgets {
         Self::shared_by(Arc::new(|broker| Holder::NODE.broker(broker)), unauthenticated, clients, usize::MAX)
     }
 
-    /// What a replica holds for `broker` has changed from `before` to `now` bytes. It is committed, so nothing is refused.
-    pub fn book_stored(&self, broker: BrokerId, before: usize, now: usize) {
-        self.stored.lock().book(Payer::Broker(broker), before, now);
+    /// What a replica holds for `broker` has changed from `before` to `now`. It is committed, so nothing is refused.
+    pub fn book_stored(&self, broker: BrokerId, before: Stored, now: Stored) {
+        self.stored.lock().book(broker, before, now);
     }
 
     /// How full the budgets for unauthenticated connections, for clients and for sessions are.
     pub fn fills(&self) -> [Fill; 3] {
         let unauthenticated = self.unauthenticated.lock().fill();
         let clients = self.shares.lock().fill("client", Shares::has_room_to_keep);
-        [unauthenticated, clients, self.stored.lock().fill("session", Shares::has_room_to_store)]
+        [unauthenticated, clients, self.stored.lock().fill()]
     }
 
     /// Budgets that refuse nothing.
@@ -137,7 +141,7 @@ impl MemoryBudget for Budgets {
         self.shares.lock().has_room_to_keep(Payer::Broker(broker), more)
     }
 
-    fn has_room_to_store(&self, broker: BrokerId, more: usize) -> bool {
-        self.stored.lock().has_room_to_store(Payer::Broker(broker), more)
+    fn has_room_to_store(&self, broker: BrokerId, owner: Option<Owner>, more: usize) -> bool {
+        self.stored.lock().has_room(broker, owner, more)
     }
 }

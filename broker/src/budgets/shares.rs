@@ -42,6 +42,10 @@ impl Shares {
         self.ledger.held(&Holder::NODE) as usize
     }
 
+    pub fn held(&self, payer: Payer) -> usize {
+        self.held.get(&payer).map_or(0, |(_, bytes)| *bytes)
+    }
+
     pub fn large(&self) -> Vec<(BrokerId, usize)> {
         let large = self.held.iter().filter_map(|(payer, (_, bytes))| match payer {
             Payer::Broker(broker) if *bytes >= LARGE_BYTES => Some((*broker, *bytes)),
@@ -83,7 +87,7 @@ impl Shares {
     }
 
     /// How full these shares are, by the rule `has_room`.
-    pub fn fill(&self, part: &'static str, has_room: fn(&Self, Payer, usize) -> bool) -> Fill {
+    pub fn fill(&self, part: &'static str, has_room: impl Fn(&Self, Payer, usize) -> bool) -> Fill {
         let largest = self.large().into_iter().max_by_key(|(_, bytes)| *bytes);
         let is_exhausted = largest.is_some_and(|(broker, _)| !has_room(self, Payer::Broker(broker), EXHAUSTED_BYTES));
         Fill { part, used: self.total(), most: self.most, largest, is_exhausted }

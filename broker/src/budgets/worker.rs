@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use rookery_base::ids::BrokerId;
+use rookery_shard::worker_api::Owner;
 
 use super::Budgets;
 use crate::core::MemoryBudget;
@@ -36,8 +37,8 @@ impl MemoryBudget for WorkerBudget {
         self.budgets.has_room(broker, more)
     }
 
-    fn has_room_to_store(&self, broker: BrokerId, more: usize) -> bool {
-        self.budgets.has_room_to_store(broker, more)
+    fn has_room_to_store(&self, broker: BrokerId, owner: Option<Owner>, more: usize) -> bool {
+        self.budgets.has_room_to_store(broker, owner, more)
     }
 }
 

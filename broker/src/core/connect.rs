@@ -265,7 +265,7 @@ impl Core {
         let Some(grant) = grant else { return true };
         let session = if grant.present { 0 } else { footprint::of_session(&admitted.client) };
         let will = if of_will(will_bytes) == 0 { 0 } else { footprint::of_will(will_bytes) };
-        session + will == 0 || self.tenants.may_store(admitted.broker, session + will)
+        session + will == 0 || self.tenants.may_store(admitted.broker, admitted.ownership.owner, session + will)
     }
 
     fn claim_refused(&mut self, nonce: Nonce, why: ClaimRefusal, out: &mut Vec<Effect>) {

@@ -155,8 +155,9 @@ impl Core {
                 return Err(Ending::with(uncounted, what));
             }
             let borrowers = borrowers_for(client.settings(), &wanted.filter);
-            let is_stored = client.durable().is_some();
-            if let Err((limit, what)) = self.tenants.check_room(client.tenant(), &wanted.filter, borrowers, is_stored) {
+            let (is_stored, owner) = (client.durable().is_some(), client.admitted().ownership.owner);
+            let room = self.tenants.check_room(client.tenant(), &wanted.filter, borrowers, is_stored, owner);
+            if let Err((limit, what)) = room {
                 *self.stats.subscriptions_refused.entry(limit).or_default() += 1;
                 return Err(Ending::with(ReasonCode::QUOTA_EXCEEDED, what));
             }

@@ -5,6 +5,7 @@ use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use rookery_base::ids::BrokerId;
 
+use crate::worker_api::Owner;
 use crate::{ShardView, Tally};
 
 /// A text is in the state, and in a snapshot while that is written or loaded.
@@ -41,23 +42,38 @@ pub fn of_will(bytes: usize) -> usize {
     WILL_BYTES + COPIES * bytes
 }
 
+/// What one replica holds for a broker.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Stored {
+    /// See [`Tally::memory`].
+    pub bytes: usize,
+    /// See [`Tally::largest`].
+    pub largest: Option<Owner>,
+}
+
+impl From<&Tally> for Stored {
+    fn from(tally: &Tally) -> Self {
+        Self { bytes: tally.memory, largest: tally.largest }
+    }
+}
+
 /// Follows the memory of each broker in one replica.
 #[derive(Debug, Default)]
 pub struct Footprint(OrdMap<BrokerId, Tally>);
 
 impl Footprint {
-    /// Calls `changed` for each broker whose memory differs from the last view, with its bytes before and now.
-    pub fn update(&mut self, view: &ShardView, mut changed: impl FnMut(BrokerId, usize, usize)) {
+    /// Calls `changed` for each broker whose memory differs from the last view, with what it held before and now.
+    pub fn update(&mut self, view: &ShardView, mut changed: impl FnMut(BrokerId, Stored, Stored)) {
         if self.0.ptr_eq(&view.tallies) {
             return;
         }
         for difference in self.0.diff(&view.tallies) {
             match difference {
-                DiffItem::Add(broker, now) => changed(*broker, 0, now.memory),
+                DiffItem::Add(broker, now) => changed(*broker, Stored::default(), now.into()),
                 DiffItem::Update { old: (broker, before), new: (_, now) } => {
-                    changed(*broker, before.memory, now.memory)
+                    changed(*broker, before.into(), now.into())
                 }
-                DiffItem::Remove(broker, before) => changed(*broker, before.memory, 0),
+                DiffItem::Remove(broker, before) => changed(*broker, before.into(), Stored::default()),
             }
         }
         self.0.clone_from(&view.tallies);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use rookery_base::ids::{BrokerId, Epoch, GroupId};
 use rookery_shard::ShardView;
-use rookery_shard::footprint::Footprint;
+use rookery_shard::footprint::{Footprint, Stored};
 use rookery_storage::messages::MessageStore;
 use tokio::sync::Notify;
 
@@ -26,7 +26,7 @@ struct Shared {
 }
 
 /// Is told a broker's bytes in a replica, before and after a change. Must not block.
-type OnMemory = Arc<dyn Fn(BrokerId, usize, usize) + Send + Sync>;
+type OnMemory = Arc<dyn Fn(BrokerId, Stored, Stored) + Send + Sync>;
 
 /// Reports the memory of one replica, until the replica is dropped.
 struct MemoryReporter {
@@ -50,7 +50,7 @@ impl Drop for MemoryReporter {
 
 impl LocalShards {
     /// An empty set. `on_memory` is told a broker's bytes in a replica, before and after each change. It must not block.
-    pub fn new(on_memory: impl Fn(BrokerId, usize, usize) + Send + Sync + 'static) -> Self {
+    pub fn new(on_memory: impl Fn(BrokerId, Stored, Stored) + Send + Sync + 'static) -> Self {
         Self(Arc::new(Shared { on_memory: Some(Arc::new(on_memory)), ..Shared::default() }))
     }
 

@@ -1,6 +1,7 @@
 //! Counts the memory of a tenant's filters, sessions and wills on this worker, for the node's budget (P12).
 
 use rookery_base::ids::BrokerId;
+use rookery_shard::worker_api::Owner;
 
 /// What a subscription takes besides its text, bytes: entries in the client, in the index and in the node's interest.
 const SUBSCRIPTION_BYTES: usize = 160;
@@ -24,8 +25,8 @@ pub trait MemoryBudget: Send + Sync + std::fmt::Debug {
     fn book(&self, broker: BrokerId, before: usize, now: usize);
     /// Whether the broker may keep `more` bytes.
     fn has_room(&self, broker: BrokerId, more: usize) -> bool;
-    /// Whether the node's replicas of shards have room for `more` bytes of the broker.
-    fn has_room_to_store(&self, broker: BrokerId, more: usize) -> bool;
+    /// Whether the node's replicas of shards have room for `more` bytes of a session of `owner`.
+    fn has_room_to_store(&self, broker: BrokerId, owner: Option<Owner>, more: usize) -> bool;
 }
 
 /// The memory for a client's subscription of `filter`.

@@ -20,6 +20,7 @@ use std::sync::Arc;
 use rookery_base::ids::BrokerId;
 use rookery_base::topics::ShareStrategy;
 use rookery_shard::footprint;
+use rookery_shard::worker_api::Owner;
 use slab::Slab;
 
 pub use self::account::{MemoryLimit, Usage};
@@ -290,7 +291,7 @@ impl Tenants {
     }
 
     /// Checks that the tenant has room for a new subscription of `filter`, with so many `borrowers`. `is_stored`: it
-    /// belongs to a persistent session.
+    /// belongs to a persistent session of `owner`.
     ///
     /// # Errors
     /// The label of the counter for the limit that it has reached, and the same for people.
@@ -300,9 +301,10 @@ impl Tenants {
         filter: &str,
         borrowers: usize,
         is_stored: bool,
+        owner: Option<Owner>,
     ) -> Result<(), (&'static str, &'static str)> {
         let broker = self.table[tenant].broker();
-        if is_stored && !self.may_store(broker, footprint::of_filter(filter)) {
+        if is_stored && !self.may_store(broker, owner, footprint::of_filter(filter)) {
             return Err((
                 "session_memory",
                 "the broker's sessions have used up their share of this node's limits.session_mib",
@@ -327,9 +329,9 @@ impl Tenants {
         budget.has_room(broker, more)
     }
 
-    /// Whether the broker's share of the memory for shards has room for `more` bytes.
-    pub fn may_store(&self, broker: BrokerId, more: usize) -> bool {
-        self.budget.as_deref().is_none_or(|budget| budget.has_room_to_store(broker, more))
+    /// Whether the broker's share of the memory for shards has room for `more` bytes of `owner`.
+    pub fn may_store(&self, broker: BrokerId, owner: Option<Owner>, more: usize) -> bool {
+        self.budget.as_deref().is_none_or(|budget| budget.has_room_to_store(broker, owner, more))
     }
 
     /// Something else that the broker keeps on this worker has changed from `before` to `now` bytes.

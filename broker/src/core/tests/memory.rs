@@ -1,6 +1,7 @@
 //! What a broker's clients can make a worker hold and do (P12).
 
 use rookery_shard::footprint::Footprint;
+use rookery_shard::worker_api::{ANONYMOUS, Owner, Ownership};
 
 use super::*;
 use crate::budgets::Budgets;
@@ -183,14 +184,20 @@ fn a_client_is_not_kept_out_by_its_own_earlier_will() {
 
 /// Lets clients connect, subscribe and leave until one is refused, with 700 kB for their sessions. Returns how many were served.
 fn visit_until_refused(w: &mut World, connect: impl Fn(&str) -> Connect, filter: &str) -> Option<usize> {
+    visit_as(w, None, connect, filter)
+}
+
+/// The same for the clients of one identity.
+fn visit_as(w: &mut World, owner: Option<Owner>, connect: impl Fn(&str) -> Connect, filter: &str) -> Option<usize> {
     let holders = Arc::new(|broker| rookery_base::quota::Holder::NODE.broker(broker));
     let budgets = Budgets::shared_by(holders, 0, usize::MAX, 800_000);
     w.core.share_budget(budgets.clone());
     let mut footprint = Footprint::default();
     (0..2000).position(|n| {
         footprint.update(&w.shard.state().view(), |broker, before, now| budgets.book_stored(broker, before, now));
-        let client = format!("c{n:04}");
-        let (conn, _) = w.connecting_as(World::admitted(&client), connect(&client));
+        let client = format!("{}{n:04}", owner.map_or(0, Owner::get));
+        let ownership = Ownership { owner, ..Ownership::default() };
+        let (conn, _) = w.connecting_as(Admitted { ownership, ..World::admitted(&client) }, connect(&client));
         if connack(w, conn) == ReasonCode::QUOTA_EXCEEDED {
             assert_eq!(sessions::in_shard(w, &client), None);
             return true;
@@ -215,6 +222,14 @@ fn offline_sessions_and_their_filters_count_and_can_always_resume() {
         let (conn, _) = w.connect(Version::V5, "without a session");
         assert_eq!(suback(&mut w, conn, &filter), ReasonCode::SUCCESS);
     }
+}
+
+#[test]
+fn one_identity_leaves_an_eighth_of_the_memory_for_sessions_to_the_others() {
+    let mut w = World::new();
+    let connect = |client: &str| Connect { client_id: client.into(), ..sessions::durable(false) };
+    let served = [ANONYMOUS, Owner::MIN].map(|owner| visit_as(&mut w, Some(owner), connect, "f").unwrap());
+    assert_eq!(served.map(|sessions| sessions / 10), [81, 11], "of about 935");
 }
 
 #[test]

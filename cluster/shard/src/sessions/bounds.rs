@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::durable::Session;
 use crate::state::Claim;
+use crate::worker_api::Owner;
 use crate::{ClaimKey, Numbered, Outcome, ShardState, footprint};
 
 /// Bytes that a filter counts besides its text.
@@ -52,6 +53,8 @@ pub struct Tally {
     pub shared: u32,
     /// The [`footprint`] of its sessions, their filters, and the wills of ended connections.
     pub memory: usize,
+    /// The identity whose sessions take the most memory, of those that have an owner.
+    pub largest: Option<Owner>,
 }
 
 impl ShardLimits {

@@ -7,6 +7,9 @@ use rookery_base::quota::Holdings;
 use crate::worker_api::Owner;
 use crate::{ClaimKey, ShardLimits, ShardState};
 
+/// A session takes about as much memory as short filters that count so many bytes.
+const SESSION_AS_FILTER_BYTES: u64 = 96;
+
 /// The sessions of one broker that have an owner.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Identities {
@@ -40,6 +43,7 @@ impl ShardState {
         } else if held.sessions.is_empty() {
             self.identities.remove(&key.broker);
         }
+        self.note_largest(key.broker);
     }
 
     /// Counts that a session has replaced filters of `old` bytes by filters of `new` bytes.
@@ -49,6 +53,15 @@ impl ShardState {
             && let Some(owner) = self.sessions.get(key).and_then(|session| session.owner)
         {
             held.filter_bytes.resize(owner, old, new);
+            self.note_largest(key.broker);
+        }
+    }
+
+    /// Updates [`Tally::largest`](crate::Tally::largest).
+    fn note_largest(&mut self, broker: BrokerId) {
+        let largest = self.identities.get(&broker).and_then(Identities::largest);
+        if self.tally(broker).largest != largest {
+            self.recount(broker, |tally| tally.largest = largest);
         }
     }
 
@@ -59,10 +72,18 @@ impl ShardState {
                 self.identities.entry(key.broker).or_default().add(owner, session.filter_bytes());
             }
         }
+        for broker in Vec::from_iter(self.identities.keys().copied()) {
+            self.note_largest(broker);
+        }
     }
 }
 
 impl Identities {
+    fn largest(&self) -> Option<Owner> {
+        let size = |it: &Owner| self.sessions.amount(*it) * SESSION_AS_FILTER_BYTES + self.filter_bytes.amount(*it);
+        self.sessions.largest().into_iter().chain(self.filter_bytes.largest()).max_by_key(size)
+    }
+
     fn add(&mut self, owner: Owner, filter_bytes: u64) {
         self.sessions.resize(owner, 0, 1);
         self.filter_bytes.resize(owner, 0, filter_bytes);

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use rookery_base::clock::Moment;
 use rookery_base::ids::BrokerId;
 use rookery_base::limits;
-use rookery_base::quota::Holder;
+use rookery_base::quota::{Holder, reserve};
 
 use self::bodies::Unwritten;
 pub(super) use self::bodies::{Offsets, Stored};
@@ -125,12 +125,14 @@ pub struct Bounds {
     pub bytes: usize,
     /// Topics with a message or a tombstone.
     pub records: usize,
+    /// Whether a part of the namespace's share of the node must stay free for other identities.
+    pub leaves_reserve: bool,
 }
 
 impl Default for Bounds {
     fn default() -> Self {
         let (messages, bytes) = (limits::RETAINED_MESSAGES, limits::RETAINED_BYTES);
-        Self { messages, bytes, records: 2 * messages }
+        Self { messages, bytes, records: 2 * messages, leaves_reserve: false }
     }
 }
 
@@ -236,16 +238,19 @@ impl Table {
             (new.bytes <= old.bytes || held.bytes - old.bytes + new.bytes <= bounds.bytes)
                 && (old.messages > 0 || held.messages < bounds.messages)
                 && (old.records > 0 || held.records < bounds.records)
-                && self.has_share(broker, old, new)
+                && self.has_share(broker, old, new, if bounds.leaves_reserve { held } else { Totals::default() })
         };
         // Far from the limits, the topic need not be looked up.
         let fits = replaces(Totals::default()) || replaces(Totals::of_slot(name, self.slot(broker, name)));
         if fits { Ok(()) } else { Err(RetainedFull) }
     }
 
-    fn has_share(&self, broker: BrokerId, old: Totals, new: Totals) -> bool {
-        self.memory.has_room(broker, new.memory - old.memory)
-            && self.disk.has_room(broker, new.disk.saturating_sub(old.disk))
+    /// Whether `new` may replace `old`. If it is larger, it must also leave the [`reserve`] of `held` free.
+    fn has_share(&self, broker: BrokerId, old: Totals, new: Totals, held: Totals) -> bool {
+        let fits =
+            |shares: &Shares, more: usize, held: usize| more == 0 || shares.has_room(broker, more + reserve(held));
+        fits(&self.memory, new.memory - old.memory, held.memory)
+            && fits(&self.disk, new.disk.saturating_sub(old.disk), held.disk)
     }
 
     /// The broker's messages count for this namespace's share of the node.
@@ -261,7 +266,7 @@ impl Table {
     /// Whether to store a tombstone for the topic. Unknown topics get none if the broker has no room for it.
     pub fn remembers(&self, broker: BrokerId, name: &str, bounds: Bounds) -> bool {
         self.totals_of(broker).records < bounds.records
-            && self.has_share(broker, Totals::default(), Totals::of(name, None))
+            && self.has_share(broker, Totals::default(), Totals::of(name, None), Totals::default())
             || self.slot(broker, name).is_some()
     }
 

@@ -196,7 +196,7 @@ fn what_was_copied_is_forgotten_and_what_was_published_stays() {
 #[test]
 fn a_broker_has_so_much_room() {
     let mut table = Table::default();
-    let bounds = Bounds { messages: 2, bytes: 20, records: 4 };
+    let bounds = Bounds { messages: 2, bytes: 20, records: 4, ..Bounds::default() };
     assert_eq!(table.room(B, "a", 20, bounds), Err(RetainedFull), "the limit holds for the first message, too");
     assert_eq!(table.room(B, "a", 19, bounds), Ok(()));
     table.merge(at(0), B, "a", put(stamp(0, 1), "0123456789"), Source::Published);

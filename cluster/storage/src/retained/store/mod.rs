@@ -227,7 +227,9 @@ impl Store {
         let bounds = self.shared.bounds.read().get(&broker).copied().unwrap_or_default();
         let table = self.shared.table.read();
         let room = |bounds| table.room(broker, topic, message.len(), bounds);
-        room(bounds).or_else(|RetainedFull| room(table.bounds_for(broker, message, bounds)))
+        // Far from the limits, the publisher does not matter.
+        room(Bounds { leaves_reserve: true, ..bounds })
+            .or_else(|RetainedFull| room(table.bounds_for(broker, message, bounds)))
     }
 
     /// Stores records and calls `post`. No page can be read between the two. Calls `durable` when the records, or later

@@ -44,6 +44,12 @@ impl Table {
         let identity = Publisher::identity_in(message);
         let limit = |held: &Holdings<Identity>, limit: usize| held.limit_for(identity, limit as u64) as usize;
         let Identities { messages, bytes } = &topics.identities;
-        Bounds { messages: limit(messages, bounds.messages), bytes: limit(bytes, bounds.bytes), ..bounds }
+        let leaves_reserve = identity.is_some() && [messages.largest(), bytes.largest()].contains(&identity);
+        Bounds {
+            messages: limit(messages, bounds.messages),
+            bytes: limit(bytes, bounds.bytes),
+            leaves_reserve,
+            ..bounds
+        }
     }
 }

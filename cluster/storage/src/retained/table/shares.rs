@@ -40,7 +40,7 @@ impl Shares {
     }
 
     pub fn has_room(&self, broker: BrokerId, more: usize) -> bool {
-        more == 0 || self.ledger.check(&self.holder(broker), more as u64).is_ok()
+        self.ledger.check(&self.holder(broker), more as u64).is_ok()
     }
 }
 
@@ -53,7 +53,7 @@ mod tests {
     use super::*;
     use crate::retained::table::{RECORD_BYTES, Space};
     use crate::retained::tests::{put, stamp};
-    use crate::retained::{Bounds, Record, Source, Table};
+    use crate::retained::{Bounds, Publisher, Record, Source, Table};
 
     #[test]
     fn the_brokers_of_one_namespace_leave_room_for_another() {
@@ -74,6 +74,24 @@ mod tests {
         assert_eq!(table.room(BrokerId(0), "10", 8, bounds), Ok(()), "it replaces a message");
         (0..2).for_each(|broker| _ = table.remove(BrokerId(broker)));
         assert_eq!(fill(&mut table, 11, 1), 10);
+    }
+
+    #[test]
+    fn one_identity_leaves_an_eighth_of_the_share_to_the_others() {
+        let mut table = Table::within(Space { memory: 160 * (1000 + RECORD_BYTES), disk: 1 << 30, cache: 0 });
+        let broker = BrokerId(1);
+        table.assign(broker, Holder::namespace(AccountId(1), NamespaceId(1)));
+        let mut fill = |owner: u64| {
+            let mut message = bytes::BytesMut::new();
+            Publisher::of("c").owned_by(owner.try_into().ok()).encode(&mut message);
+            let record = Record { message: Some(message.clone().freeze()), ..put(stamp(0, 1), "") };
+            let stores = |topic: &String| {
+                table.room(broker, topic, message.len(), table.bounds_for(broker, &message, Bounds::default())).is_ok()
+                    && table.merge(Moment::default(), broker, topic, record.clone(), Source::Published)
+            };
+            (0..200).map(|n| format!("{owner}{n:0999}")).take_while(stores).count()
+        };
+        assert_eq!([fill(2), fill(7)], [70, 10]);
     }
 
     fn delete(table: &mut Table, topic: &str, time: u64) -> bool {
