@@ -89,6 +89,10 @@ impl Connection {
         Self { key, stage: Stage::Open(incoming), memory, is_watched: false, awaits_input: false }
     }
 
+    pub(super) fn key(&self) -> ConnKey {
+        self.key
+    }
+
     /// Does what can be done now. Ready once the core has forgotten the connection. `is_woken`: whether the waker of `cx` was
     /// used since the last call.
     pub(super) fn poll(&mut self, shared: &Shared, is_woken: bool, cx: &mut Context<'_>) -> Poll<()> {

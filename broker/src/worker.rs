@@ -6,6 +6,7 @@ mod due;
 mod feeds;
 mod mail;
 mod programs;
+mod ready;
 mod turns;
 
 use std::cell::{Cell, RefCell};

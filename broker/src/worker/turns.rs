@@ -3,7 +3,6 @@
 //! Waking a thread takes more CPU time than delivering a message. So a sleeping worker stores its state in its mailbox. A
 //! lightly loaded worker that sends it a small batch uses that state to deliver the batch itself.
 
-use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -20,6 +19,7 @@ use tokio::task::{coop, yield_now};
 use tokio::time::{Sleep, sleep, timeout};
 
 use super::due::Alarm;
+use super::ready::Ready;
 use super::{Input, PROGRESS_EVERY, Shared, Stats};
 use crate::core::ConnKey;
 use crate::mailbox::{Mail, Mailbox};
@@ -35,8 +35,6 @@ const PAUSED_AFTER: Duration = Duration::from_secs(1);
 const DRAIN: Duration = Duration::from_secs(2);
 /// A worker has little to do if a turn concerns at most so many connections. It also serves at most so many for a sleeper.
 const FEW_CONNECTIONS: usize = 8;
-/// Most ready sockets in one turn. Mail and ticks must not wait for all of them.
-const SOCKETS_PER_TURN: usize = 128;
 
 /// All state of a worker. One thread at a time has it.
 pub(crate) struct Turns {
@@ -44,8 +42,7 @@ pub(crate) struct Turns {
     /// By the slots of their keys.
     connections: Vec<Option<Served>>,
     pub(super) mail: Vec<Mail>,
-    /// The slots of connections whose sockets or timers are ready, each once.
-    woken: VecDeque<u32>,
+    ready: Ready,
     /// The reason code for clients, once [`Mail::Stop`] has come.
     pub(super) stop: Option<ReasonCode>,
     /// Has the worker's sockets and timers.
@@ -103,8 +100,8 @@ impl Drop for Owner {
 
 impl Turns {
     pub(super) fn new(shared: Shared) -> Box<Self> {
-        let (connections, mail, woken) = Default::default();
-        Box::new(Self { shared, connections, mail, woken, stop: None, runtime: Handle::current() })
+        let (connections, mail, ready) = Default::default();
+        Box::new(Self { shared, connections, mail, ready, stop: None, runtime: Handle::current() })
     }
 
     /// Takes turns until [`Mail::Stop`] has come, and the sockets are closed.
@@ -133,8 +130,8 @@ impl Turns {
         if poll_fn(|cx| Poll::Ready(ticker.next.as_mut().poll(cx).is_ready())).await {
             ticker.tick(&self.shared);
         }
-        self.shared.own_mailbox().take(&mut self.mail, &mut self.woken);
-        let is_quiet = self.mail.len() + self.woken.len() <= FEW_CONNECTIONS;
+        self.shared.own_mailbox().take(&mut self.mail, &mut self.ready.woken);
+        let is_quiet = self.mail.len() + self.ready.len() <= FEW_CONNECTIONS;
         let has_mail = !self.mail.is_empty();
         self.sweep();
         // A stopping worker also closes the connections that this mail has brought.
@@ -142,9 +139,9 @@ impl Turns {
             self.shared.step(Input::CloseAll { reason });
         }
         let input_before = self.shared.input_bytes.get();
-        for _ in 0..self.woken.len().min(SOCKETS_PER_TURN) {
+        for _ in 0..self.choose_sockets() {
             renew_budget().await;
-            let Some(slot) = self.woken.pop_front() else { break };
+            let Some(slot) = self.ready.take() else { break };
             self.serve(slot, true);
             if self.shared.due.get_mut().has_read_enough(self.shared.input_bytes.get().wrapping_sub(input_before)) {
                 break;
@@ -159,12 +156,19 @@ impl Turns {
         }
     }
 
+    /// Returns how many sockets this turn may read.
+    fn choose_sockets(&mut self) -> usize {
+        let core = self.shared.core.borrow();
+        self.ready
+            .begin_turn(|slot| core.holding(self.connections.get(slot as usize)?.as_ref()?.connection.key())?.broker)
+    }
+
     fn due(&self) -> usize {
         self.shared.due.borrow().len()
     }
 
     fn has_work(&self) -> bool {
-        self.due() + self.woken.len() > 0 || self.shared.needs_flush() || !self.shared.own_mailbox().is_empty()
+        self.due() + self.ready.len() > 0 || self.shared.needs_flush() || !self.shared.own_mailbox().is_empty()
     }
 
     fn serve_next_due(&mut self) {
@@ -173,7 +177,7 @@ impl Turns {
         }
     }
 
-    /// `is_woken`: the slot was taken from `woken`. Only then may its alarm ring again, or it would be there twice.
+    /// `is_woken`: the slot was taken from `ready`. Only then may its alarm ring again, or it would be there twice.
     fn serve(&mut self, slot: u32, is_woken: bool) {
         // A long round does not mean that the worker is stuck (R4).
         self.shared.config.progress.fetch_add(1, Ordering::Relaxed);
@@ -191,7 +195,7 @@ impl Turns {
         self.connections.resize_with(self.connections.len().max(slot + 1), || None);
         let (connection, waker) = (Connection::new(key, incoming), Waker::from(alarm.clone()));
         self.connections[slot] = Some(Served { connection, alarm, waker });
-        self.woken.push_back(key.index);
+        self.ready.woken.push_back(key.index);
     }
 
     /// Takes the turn of a worker that has got a batch without being woken. Wakes it if that leaves anything to do.

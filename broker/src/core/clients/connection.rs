@@ -9,9 +9,9 @@ use rookery_base::ids::{Epoch, Nonce};
 use rookery_base::limits::USUAL_PACKET_BYTES;
 
 use super::client::{Client, PENDING_ANSWERS};
-use crate::core::keys::{ConnKey, RouteIndex};
+use crate::core::keys::{ConnKey, FOR_TURN, RouteIndex};
 use crate::core::view::{Admitted, Transport};
-use crate::mqtt::codec::Connect;
+use crate::mqtt::codec::{Connect, PacketType, packet_len};
 use crate::mqtt::session::{OutBuffer, Tolerance};
 
 /// Bytes of acknowledgements and other answers that may wait for a client, above the limit for messages: about one
@@ -19,6 +19,8 @@ use crate::mqtt::session::{OutBuffer, Tolerance};
 const REPLY_BYTES: usize = 1 << 20;
 /// Largest CONNECT, bytes. Enough for a token (16 KiB), a user name, a client ID and a will with a payload of 64 KiB.
 const MAX_CONNECT: usize = 128 << 10;
+/// The worker stops reading from a client that waits to subscribe once it keeps so many of its bytes.
+const LISTENED_BYTES: usize = 4 << 10;
 
 /// A connection of this worker.
 #[derive(Debug)]
@@ -228,8 +230,12 @@ impl Conn {
         }
     }
 
-    /// Whether the worker reads only to notice that the client hangs up. If data comes, it keeps that and stops reading.
+    /// Whether the worker reads only to notice that the client hangs up. It keeps the data that comes, and stops reading
+    /// at a packet that counts even if the client has left.
     pub fn listens(&self) -> bool {
+        if self.blocked_on == Some(FOR_TURN) && matches!(self.phase, Phase::Active(_)) {
+            return self.unread.len() < LISTENED_BYTES && has_only_requests(&self.unread);
+        }
         self.listens && self.connect().is_some() && self.unread.is_empty()
     }
 
@@ -256,4 +262,16 @@ impl Conn {
             _ => MAX_CONNECT,
         }
     }
+}
+
+/// Whether all packets in `bytes` are SUBSCRIBE, UNSUBSCRIBE or PINGREQ. The last one may be incomplete.
+fn has_only_requests(mut bytes: &[u8]) -> bool {
+    while let Some(first_byte) = bytes.first() {
+        let kind = PacketType::of(*first_byte);
+        if !matches!(kind, Some(PacketType::Subscribe | PacketType::Unsubscribe | PacketType::Pingreq)) {
+            return false;
+        }
+        bytes = packet_len(bytes).and_then(|len| bytes.get(len..)).unwrap_or_default();
+    }
+    true
 }

@@ -159,13 +159,29 @@ fn the_first_subscription_of_a_new_connection_does_not_wait_behind_a_flood() {
     w.wait(Duration::from_secs(10));
     let begun: Vec<_> =
         old.iter().flat_map(|conn| w.subscribe(*conn, &conn.index.to_string(), QoS::AtMostOnce)).collect();
-    assert_eq!((begun.len(), w.core.wants_read(old[4])), (4, false));
+    assert_eq!(begun.len(), 4);
     let (new, _) = w.connect(Version::V5, "new");
     assert!(matches!(w.subscribe(new, "t", QoS::AtMostOnce)[..], [Effect::Subscribe { .. }]));
 
     let Effect::Subscribe { token, .. } = begun[0] else { panic!("{begun:?}") };
     assert_eq!(w.step(Input::Barrier { token, seen: true }).len(), 2, "the two that waited");
-    assert!(w.core.wants_read(old[4]) && w.core.wants_read(old[5]));
+}
+
+#[test]
+fn a_client_that_waits_to_subscribe_is_watched_until_it_sends_what_counts_after_it_has_left() {
+    let mut w = World::new();
+    let old: Vec<_> = (0..6).map(|n| w.connect(Version::V5, &n.to_string()).0).collect();
+    w.wait(Duration::from_secs(10));
+    let begun: Vec<_> =
+        old.iter().flat_map(|conn| w.subscribe(*conn, &conn.index.to_string(), QoS::AtMostOnce)).collect();
+    let (leaves, publishes) = (old[4], old[5]);
+    w.packet(leaves, Version::V5, &Packet::Pingreq);
+    w.packet(publishes, Version::V5, &Packet::Publish(Box::new(Publish { topic: "t".into(), ..Publish::default() })));
+    assert_eq!([leaves, publishes].map(|conn| w.core.wants_read(conn)), [true, false]);
+
+    w.step(Input::Closed { conn: leaves });
+    let Effect::Subscribe { token, .. } = begun[0] else { panic!("{begun:?}") };
+    assert_eq!(w.step(Input::Barrier { token, seen: true }).len(), 1, "only the client that is still there");
 }
 
 #[test]

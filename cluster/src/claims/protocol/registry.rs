@@ -94,8 +94,24 @@ struct Connection {
     claim: Claim,
     /// Whether it has no will, events or owner, and its session ends with it. Only then may its claim rest.
     can_rest: bool,
+    terms: Terms,
     /// The session that came with the grant, until the worker asks for it.
     resumption: Option<Box<Resumption>>,
+}
+
+/// What the shard does for a connection if its node's lease ends.
+#[derive(Clone, Copy, Debug, Default)]
+struct Terms {
+    has_will: bool,
+    session_expiry: u32,
+}
+
+impl Terms {
+    /// Whether `leave` asks for the same. Then the client loses nothing if the node fails before the release is sent.
+    fn cover(self, leave: Leave) -> bool {
+        (leave.fire_will || !self.has_will)
+            && leave.keep.map_or(Some(0), |keep| keep.expiry) == Some(self.session_expiry)
+    }
 }
 
 #[derive(Debug)]
@@ -176,10 +192,11 @@ impl Registry {
         }
         let rested = self.resting.take(&key, incarnation);
         let release = rested.and_then(|grant| self.release_rested(key.clone(), grant, Urgency::Now));
+        let terms = Terms { has_will: request.will.is_some(), session_expiry: request.session_expiry };
         let claim = Box::new(PendingClaim::new(now, request));
         self.pending.add(broker, nonce, claim.timer());
         let claim = Claim::Pending(claim);
-        self.connections.insert(nonce, Connection { key, by, worker, claim, can_rest, resumption: None }.into());
+        self.connections.insert(nonce, Connection { key, by, worker, claim, can_rest, terms, resumption: None }.into());
         let propose = self.propose_claim(by);
         self.with_timer(release.into_iter().chain(propose))
     }
@@ -189,8 +206,9 @@ impl Registry {
         let (broker, client) = (key.broker, key.client.clone());
         let claim = Claim::Granted(GrantedClaim { grant, contested: false, renewal: Renewal::Needed });
         self.reused_by.insert(grant.by.nonce, by.nonce);
-        self.connections
-            .insert(by.nonce, Connection { key, by, worker, claim, can_rest: true, resumption: None }.into());
+        let connection =
+            Connection { key, by, worker, claim, can_rest: true, terms: Terms::default(), resumption: None };
+        self.connections.insert(by.nonce, connection.into());
         let event = ClaimEvent::Granted { broker, client, nonce: by.nonce, epoch: grant.epoch, session: None };
         Action::PostNow(worker, event)
     }
@@ -198,10 +216,10 @@ impl Registry {
     /// The connection has ended. Its claim rests, unless it leaves a session or a will, or another connection has
     /// claimed the client ID.
     pub fn release(&mut self, now: Moment, key: ClaimKey, nonce: Nonce, epoch: Epoch, leave: Leave) -> Vec<Action> {
-        let Some(Connection { by, claim, can_rest, .. }) = self.connections.get(&nonce).map(Box::as_ref) else {
+        let Some(Connection { by, claim, can_rest, terms, .. }) = self.connections.get(&nonce).map(Box::as_ref) else {
             return Vec::new();
         };
-        let (by, can_rest) = (*by, *can_rest);
+        let (by, can_rest, terms) = (*by, *can_rest, *terms);
         let (grant, contested, renewal) = match claim {
             Claim::Granted(GrantedClaim { grant, contested, renewal }) => (*grant, *contested, *renewal),
             Claim::Pending(_) => (Grant { by, epoch }, false, Renewal::NotNeeded),
@@ -212,7 +230,11 @@ impl Registry {
             None
         } else {
             let urgency = if can_wait { Urgency::CanWait } else { Urgency::Now };
-            self.start_release(key, grant, leave, urgency, renewal)
+            let is_paced = !can_wait && !contested && terms.cover(leave);
+            match self.start_release(key, grant, leave, urgency, renewal) {
+                Some(Action::Propose(request)) if is_paced => Some(Action::ProposePaced(request)),
+                other => other,
+            }
         };
         self.with_timer(release)
     }
