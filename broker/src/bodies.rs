@@ -10,6 +10,7 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rookery_base::ids::BrokerId;
+use rookery_base::quota::{Limits, Quota};
 
 use crate::core::BodyPool;
 
@@ -33,6 +34,7 @@ struct Pool {
     most: usize,
     total: AtomicUsize,
     table: Mutex<Table>,
+    overdrafts: (Quota, u64),
 }
 
 #[derive(Debug, Default)]
@@ -61,7 +63,9 @@ impl AsRef<[u8]> for Handle {
 impl Bodies {
     /// A pool of `most` bytes.
     pub fn new(most: usize) -> Self {
-        Self(Arc::new(Pool { most, total: AtomicUsize::new(0), table: Mutex::default() }))
+        let size = most as u64 / 2;
+        let overdrafts = (Quota::new(Limits { node: size, ..Limits::NONE }), size);
+        Self(Arc::new(Pool { most, total: AtomicUsize::new(0), table: Mutex::default(), overdrafts }))
     }
 
     /// Bytes of all bodies.
@@ -102,6 +106,10 @@ impl BodyPool for Bodies {
         let body = Arc::new(Body { bytes, key: (broker, print, table.last_serial), pool: self.0.clone() });
         table.bodies.insert(body.key, Arc::downgrade(&body));
         Bytes::from_owner(Handle(body))
+    }
+
+    fn overdrafts(&self) -> (Quota, u64) {
+        self.0.overdrafts.clone()
     }
 }
 

@@ -1,11 +1,13 @@
 //! Keeps the tenants' accounts of buffered bytes up to date (R19).
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use rookery_base::clock::Moment;
 use rookery_base::ids::BrokerId;
 
 use super::clients::{Buffered, Holding};
+use super::overdrafts::Overdrafts;
 use super::room::{BodyPool, Room};
 use super::tenants::{MemoryBudget, MemoryLimit, Usage};
 use super::{ConnKey, Core};
@@ -25,6 +27,7 @@ impl Core {
 
     /// Holds large bodies together with the node's other workers.
     pub fn share_bodies(&mut self, pool: Arc<dyn BodyPool>) {
+        self.overdrafts = Overdrafts::new(&*pool);
         self.room = Room::new(Some(pool));
     }
 
@@ -73,6 +76,7 @@ impl Core {
         let Some(Buffered { tenant, before, now, sent }) = self.clients.note_buffered(key) else { return };
         self.tenants[tenant].count_bytes_sent(sent);
         self.tenants.buffered(tenant, before, now);
+        self.overdrafts.note_buffered(self.clock, key, now);
     }
 
     /// Adds up all buffers again, and frees idle ones. Returns the connections that must end to free memory.
@@ -81,6 +85,7 @@ impl Core {
         self.tenants.begin_recount();
         self.clients.kept_by_idle().for_each(|(tenant, bytes)| self.tenants.count_session(tenant, bytes));
         self.clients.recount(|key, client, buffered, unread| {
+            self.overdrafts.note_buffered(now, key, buffered);
             holders.extend((buffered > LARGE_BYTES).then_some((client.broker(), key, buffered)));
             self.tenants.recount_client(client.tenant(), buffered, unread, client.settings());
             self.tenants.count_session(client.tenant(), client.kept_bytes());
@@ -92,6 +97,7 @@ impl Core {
             self.tenants.recount_route(broker, bytes);
         }
         self.tenants.end_recount();
-        self.room.blockers(now, holders).into_iter().map(|key| (key, BLOCKS_OTHERS)).collect()
+        let blockers = self.room.blockers(now, holders).into_iter().chain(self.overdrafts.blockers(now));
+        BTreeSet::from_iter(blockers).into_iter().map(|key| (key, BLOCKS_OTHERS)).collect()
     }
 }

@@ -115,6 +115,11 @@ fn order(client: &Client, order: FeedOrder) -> Option<Effect> {
     Some(Effect::Feed { shard: client.session().feed()?.shard(), nonce: client.nonce(), reader, order })
 }
 
+/// The bytes of the messages that are too small for the node's pool of bodies.
+fn copied_bytes(stretch: &Stretch) -> usize {
+    stretch.messages.iter().map(|(_, body)| body.len()).filter(|bytes| *bytes <= LARGE_BYTES).sum()
+}
+
 impl Core {
     /// Asks for the messages of a client that is served from now on.
     pub(super) fn open_feed(&mut self, key: ConnKey, out: &mut Vec<Effect>) {
@@ -223,18 +228,20 @@ impl Core {
     pub(super) fn admit_stretch(&mut self, key: ConnKey, stretch: &Stretch, out: &mut Vec<Effect>) -> bool {
         let is_behind = self.is_behind(key);
         let Some(client) = self.clients.active(key) else { return false };
-        let broker = client.broker();
+        let (broker, is_limited) = (client.broker(), self.tenants[client.tenant()].memory_limit().is_some());
         let Some(feed) = client.session_mut().feed_mut() else { return false };
         if !feed.expects(stretch.first) {
             return false;
         }
         let pause = if is_behind {
             Pause::Client
-        } else if stretch.messages.iter().all(|(_, body)| self.room.fits_queued(broker, body)) {
-            return true;
-        } else {
+        } else if !stretch.messages.iter().all(|(_, body)| self.room.fits_queued(broker, body)) {
             self.feeds.without_room.push(broker, key, stretch.cost() as usize);
             Pause::Room
+        } else if is_limited && !self.overdrafts.admit(self.clock, broker, key, copied_bytes(stretch)) {
+            Pause::Room
+        } else {
+            return true;
         };
         self.stats.memory_waits += 1;
         let rewind = feed.rewind(stretch.first, pause);
@@ -253,7 +260,8 @@ impl Core {
     /// Resumes the feeds for whose next messages the node has room now.
     fn resume_feeds(&mut self, out: &mut Vec<Effect>) {
         self.feeds.without_room.retain(|key| self.clients.served(key).is_some());
-        for key in self.feeds.without_room.take(|broker| self.room.left(broker)) {
+        let overdrawn = self.overdrafts.take_waiting(|key| self.clients.served(key).is_some());
+        for key in self.feeds.without_room.take(|broker| self.room.left(broker)).into_iter().chain(overdrawn) {
             if let Some(client) = self.clients.active(key)
                 && let Some(resume) = client.session_mut().feed_mut().and_then(|feed| feed.resume(Pause::Room))
             {

@@ -35,6 +35,7 @@ mod hook;
 mod ingest;
 mod inputs;
 mod keys;
+mod overdrafts;
 mod publish;
 mod read;
 mod refusals;
@@ -84,6 +85,7 @@ use self::ingest::Ingests;
 pub use self::ingest::{IngestBatch, Logged};
 pub use self::inputs::{Effect, Input, Via};
 pub use self::keys::ConnKey;
+use self::overdrafts::Overdrafts;
 pub use self::refusals::{Attempt, Refusal};
 pub use self::retain::Retaining;
 use self::retain::Retention;
@@ -117,6 +119,7 @@ pub struct Core {
     routes: Routes,
     gates: Gates,
     room: Room,
+    overdrafts: Overdrafts,
     // State that only one of the other modules uses.
     feeds: Feeds,
     wills: Wills,
@@ -178,6 +181,7 @@ impl Core {
             routes,
             gates: Gates::default(),
             room: Room::new(None),
+            overdrafts: Overdrafts::default(),
             feeds,
             wills: Wills::default(),
             events: Events::default(),

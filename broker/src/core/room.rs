@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use rookery_base::clock::Moment;
 use rookery_base::ids::BrokerId;
+use rookery_base::quota::Quota;
 use rookery_shard::QueuedMessage;
 
 use super::keys::ConnKey;
@@ -25,6 +26,9 @@ pub trait BodyPool: Send + Sync + std::fmt::Debug {
     fn find(&self, broker: BrokerId, content: &[u8]) -> Option<Bytes>;
     /// Adds a body, even without room.
     fn add(&self, broker: BrokerId, bytes: Bytes) -> Bytes;
+
+    /// The node's quota for small queued messages beyond the brokers' limits, and its size in bytes.
+    fn overdrafts(&self) -> (Quota, u64);
 }
 
 /// A worker's access to the pool. Without a pool, everything fits.
@@ -100,6 +104,10 @@ pub(super) struct WaitList(BTreeMap<BrokerId, VecDeque<(ConnKey, usize)>>);
 impl WaitList {
     pub fn push(&mut self, broker: BrokerId, key: ConnKey, bytes: usize) {
         self.0.entry(broker).or_default().push_back((key, bytes));
+    }
+
+    pub fn has(&self, broker: BrokerId) -> bool {
+        self.0.contains_key(&broker)
     }
 
     /// Forgets the connections that have ended.

@@ -151,6 +151,24 @@ fn a_slow_session_of_a_broker_at_its_limit_gets_more_only_when_it_has_read() {
 }
 
 #[test]
+fn sessions_that_stop_reading_hold_a_bounded_amount_beyond_the_limit_and_then_make_way() {
+    let (mut w, _) = world();
+    let stuck = Vec::from_iter((0..14).map(|n| session(&mut w, &n.to_string(), "t")));
+    let reading = session(&mut w, "reading", "later");
+    let small = |topic| Publish { payload: vec![1; 10_000].into(), ..message(topic, 0) };
+    w.core.set_memory_limit(B, Some(MemoryLimit::Node));
+    publish(&mut w, [small("t"), small("later")]);
+    let holders = Vec::from_iter(stuck.into_iter().filter(|conn| !w.core.outbound(*conn).expect("is open").is_empty()));
+    assert_eq!((holders.len(), read(&mut w, reading)), (10, vec![]), "a quarter of the node's budget");
+
+    w.pass(crate::core::room::BLOCKS_AT_MOST);
+    w.pass(Duration::from_secs(1));
+    w.settle(Vec::new());
+    assert!(holders.iter().all(|conn| w.core.closing(*conn)));
+    assert_eq!(read(&mut w, reading), [1]);
+}
+
+#[test]
 fn retained_messages_go_into_the_queues_of_sessions_a_few_at_a_time() {
     let (mut w, _) = world();
     let table = store([Publish { payload: vec![7; 1_000_000].into(), ..message("t", 0) }]);

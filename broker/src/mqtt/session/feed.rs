@@ -81,7 +81,7 @@ pub struct Feed {
 pub enum Pause {
     /// The client must take what it has got.
     Client,
-    /// The node must have room for a large message.
+    /// The node must have memory for the next messages.
     Room,
 }
 
