@@ -80,6 +80,8 @@ enum Stage {
     /// The last output is being written, until the timer ends.
     Flushing(Box<Incoming>, Pin<Box<Sleep>>),
     Goodbye(BoxFuture<'static, ()>),
+    /// The socket is gone, and the core waits for its turn to end the connection (R21).
+    Lost,
     Ended,
 }
 
@@ -119,6 +121,11 @@ impl Connection {
                     shared.forget(key);
                     self.stage = Stage::Ended;
                 }
+                Stage::Lost if !shared.core.borrow().closing(key) => return Poll::Pending,
+                Stage::Lost => {
+                    shared.forget(key);
+                    self.stage = Stage::Ended;
+                }
                 Stage::Ended => return Poll::Ready(()),
             }
         }
@@ -136,6 +143,10 @@ fn close(shared: &Shared, key: ConnKey, mut incoming: Box<Incoming>, end: End) -
     let passed = shared.core.borrow_mut().take_passed(key);
     if passed.is_none() && matches!(end, End::Closing) {
         return Stage::Flushing(incoming, Box::pin(sleep(RELEASE_FLUSH)));
+    }
+    let is_lost = passed.is_none() && matches!(end, End::Gone) && !matches!(*incoming, Incoming::Local(_));
+    if is_lost && shared.core.borrow_mut().waits_to_end(shared.now(), key) {
+        return Stage::Lost;
     }
     // This releases the claim: nobody has to wait until an offender has read the reason.
     shared.forget(key);

@@ -194,6 +194,7 @@ impl Core {
             ClaimEvent::Recalled { nonce, subscriptions } => self.on_recalled(nonce, subscriptions, out),
             ClaimEvent::Resumed { nonce, subscriptions, queue } => self.on_resumed(nonce, &subscriptions, *queue, out),
             ClaimEvent::Progressed { nonce, stored } => self.on_progressed(now, nonce, stored, out),
+            ClaimEvent::Released { nonce } => self.gates.finish_disconnect(now, nonce),
             ClaimEvent::Refused { nonce, why, .. } => self.claim_refused(nonce, why, out),
         }
     }

@@ -2,6 +2,7 @@
 
 mod claims;
 mod kick;
+mod lost;
 mod redirect;
 
 use std::collections::{BTreeMap, BTreeSet};

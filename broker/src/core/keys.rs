@@ -30,6 +30,9 @@ pub const FOR_TURN: RouteIndex = RouteIndex::MAX - 1;
 /// In place of a route: what publishers wait for while a route is stalled. They try again at the next tick.
 pub const FOR_TICK: RouteIndex = RouteIndex::MAX - 2;
 
+/// In place of a route: what a client whose socket is gone waits for, at the gate for disconnects.
+pub const FOR_END: RouteIndex = RouteIndex::MAX - 3;
+
 /// Routes in 8 bytes. With more than 64 routes, it may also contain some that were not added.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RouteSet(u64);

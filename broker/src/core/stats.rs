@@ -85,11 +85,13 @@ pub enum Work {
     Subscribes,
     /// PUBLISH.
     Publishes,
+    /// The end of connections that were lost without a DISCONNECT.
+    Disconnects,
 }
 
 impl Work {
     /// Every kind.
-    pub const ALL: [Self; 3] = [Self::Connects, Self::Subscribes, Self::Publishes];
+    pub const ALL: [Self; 4] = [Self::Connects, Self::Subscribes, Self::Publishes, Self::Disconnects];
 
     /// Its name in metrics and in the status.
     pub const fn label(self) -> &'static str {
@@ -97,6 +99,7 @@ impl Work {
             Self::Connects => "connects",
             Self::Subscribes => "subscribes",
             Self::Publishes => "publishes",
+            Self::Disconnects => "disconnects",
         }
     }
 }

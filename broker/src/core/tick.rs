@@ -83,7 +83,7 @@ impl Core {
         if self.gates.is_unused() {
             return;
         }
-        self.stats.backlog = self.gates.tick(now, view.targets(), |key| self.clients.awaits_turn(key));
+        self.stats.backlog = self.gates.tick(now, view.targets(), |gate, key| self.clients.awaits_turn(gate, key));
         if self.stats.backlog.waiters(Work::Connects) > 0 {
             self.clients.note_epochs(|broker, client| view.known_epoch(broker, client));
         }

@@ -21,9 +21,12 @@ impl Core {
 
     #[inline(never)]
     fn give_due_turns(&mut self, now: Moment, out: &mut Vec<Effect>) {
-        while let Some(Turn { gate, broker, who }) = self.gates.begin_turn(now, |key| self.clients.awaits_turn(key)) {
+        while let Some(Turn { gate, broker, who }) =
+            self.gates.begin_turn(now, |gate, key| self.clients.awaits_turn(gate, key))
+        {
             match who {
                 Waiting::Connection(key) if gate == GateId::Connects => self.on_turn_to_connect(now, key, out),
+                Waiting::Connection(key) if gate == GateId::Disconnects => self.on_turn_to_end(now, key, out),
                 Waiting::Connection(key) => {
                     self.clients.end_wait_for_turn(key);
                     self.resume(now, key, out);

@@ -23,6 +23,10 @@ impl Ready {
         self.woken.len() + self.backlog.len()
     }
 
+    pub(super) fn has_backlog(&self) -> bool {
+        !self.backlog.is_empty()
+    }
+
     /// Returns how many sockets the turn may [take](Self::take).
     pub(super) fn begin_turn(&mut self, broker_of: impl Fn(u32) -> Option<BrokerId>) -> usize {
         if self.woken.len() > SOCKETS_PER_TURN || !self.backlog.is_empty() {

@@ -35,6 +35,8 @@ const PAUSED_AFTER: Duration = Duration::from_secs(1);
 const DRAIN: Duration = Duration::from_secs(2);
 /// A worker has little to do if a turn concerns at most so many connections. It also serves at most so many for a sleeper.
 const FEW_CONNECTIONS: usize = 8;
+/// How long a turn works on a backlog of sockets before it looks for those of other brokers.
+const BACKLOG_TURN: Duration = Duration::from_millis(2);
 
 /// All state of a worker. One thread at a time has it.
 pub(crate) struct Turns {
@@ -139,11 +141,15 @@ impl Turns {
             self.shared.step(Input::CloseAll { reason });
         }
         let input_before = self.shared.input_bytes.get();
-        for _ in 0..self.choose_sockets() {
+        let sockets = self.choose_sockets();
+        let deadline = self.ready.has_backlog().then(|| self.shared.now() + BACKLOG_TURN);
+        for _ in 0..sockets {
             renew_budget().await;
             let Some(slot) = self.ready.take() else { break };
             self.serve(slot, true);
-            if self.shared.due.get_mut().has_read_enough(self.shared.input_bytes.get().wrapping_sub(input_before)) {
+            if self.shared.due.get_mut().has_read_enough(self.shared.input_bytes.get().wrapping_sub(input_before))
+                || deadline.is_some_and(|deadline| self.shared.now() >= deadline)
+            {
                 break;
             }
         }

@@ -85,16 +85,6 @@ impl<W> Outbox<W> {
         self.waiting.len() + self.numbered.len()
     }
 
-    /// How many proposals may be unanswered at a time.
-    pub fn window(&self) -> usize {
-        self.window
-    }
-
-    /// How many more proposals may be queued.
-    pub fn room(&self) -> usize {
-        self.max_waiting.saturating_sub(self.waiting.len())
-    }
-
     /// The current round.
     pub fn round(&self) -> Round {
         self.round

@@ -40,7 +40,7 @@ pub use self::local_shards::LocalShards;
 use self::protocol::leader::{self, Leader};
 use self::protocol::notices::NoticeQueues;
 use self::protocol::registry::{self, Action, Bounds, Purpose, Registry, Request};
-use self::streams::{Streams, Waiter};
+use self::streams::Streams;
 use crate::control::{ClaimsPort, Notice, SharedControl, SharedMeta};
 use crate::feeds::Feeds;
 use crate::leases::driver::Lease;
@@ -107,15 +107,7 @@ impl Claims {
     ) -> Self {
         let inner = Inner {
             node,
-            streams: Streams::new(
-                node,
-                control.clone(),
-                clock.clone(),
-                consensus.clone(),
-                meta.clone(),
-                shards.clone(),
-                Handle::current(),
-            ),
+            streams: Streams::new(clock.clone(), consensus.clone(), meta.clone(), shards.clone(), Handle::current()),
             clock,
             outgoing: Mutex::default(),
             has_outgoing: Notify::new(),
@@ -199,7 +191,8 @@ impl Claims {
 
     /// The round trip to the farthest live node of the cell, without waits in queues.
     pub fn longest_round_trip(&self) -> Duration {
-        self.0.streams.longest_round_trip()
+        let others = self.0.meta.live().into_iter().filter(|it| it.node != self.0.node);
+        others.map(|it| self.0.control.distance(it.node).least).max().unwrap_or_default()
     }
 
     /// Counts since the start.
@@ -263,8 +256,7 @@ impl Claims {
             Action::Post(worker, event) => self.post(worker, event),
             Action::PostNow(worker, event) => self.post_now(worker, ClusterEvent::Claim(event)),
             Action::Propose(request) => self.propose_for_connection(request),
-            Action::ProposePaced(request) => self.propose_paced(request),
-            Action::Expedite(key) => self.0.streams.expedite(self.0.meta.group_of(key.broker, &key.client), &key),
+            Action::Expedite(key) => self.0.streams.expedite(self.0.meta.group_of(key.broker, &key.client)),
             Action::GiveUp(claim) => {
                 let sent = claim.proposal.is_some_and(|(group, ticket)| self.0.streams.give_up(group, ticket));
                 claim.then(sent).into_iter().for_each(|action| self.carry_out(action));
@@ -275,25 +267,13 @@ impl Claims {
 
     fn propose_for_connection(&self, Request { incarnation, key, proposal, urgency, purpose }: Request) {
         let group = self.0.meta.group_of(key.broker, &key.client);
-        let waiter = self.waiter(purpose.clone());
+        let (sessions, returned) = (self.clone(), purpose.clone());
+        let waiter = Box::new(move |answer| sessions.update(|registry, now| registry.answered(now, returned, answer)));
         match (self.0.streams.push(incarnation, group, proposal, urgency, waiter), purpose) {
             (Ok(ticket), Purpose::Claim(_, by)) => self.0.registry.lock().queued(by, group, ticket),
             (Ok(_), _) => {}
             (Err(why), purpose) => self.update(|registry, now| registry.answered(now, purpose, Err(why))),
         }
-    }
-
-    fn propose_paced(&self, Request { incarnation, key, proposal, purpose, .. }: Request) {
-        let group = self.0.meta.group_of(key.broker, &key.client);
-        if let Err(why) = self.0.streams.push_paced(incarnation, group, key, proposal, self.waiter(purpose.clone())) {
-            self.update(|registry, now| registry.answered(now, purpose, Err(why)));
-        }
-    }
-
-    /// Passes the answer to a proposal on to the registry.
-    fn waiter(&self, purpose: Purpose) -> Waiter {
-        let claims = self.clone();
-        Box::new(move |answer| claims.update(|registry, now| registry.answered(now, purpose, answer)))
     }
 
     /// Posts an event together with others of this moment, because waking a worker costs more than a claim.

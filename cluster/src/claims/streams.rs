@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream::FuturesUnordered;
@@ -11,9 +10,9 @@ use futures_util::{FutureExt, StreamExt};
 use parking_lot::Mutex;
 use rookery_base::clock::SharedClock;
 use rookery_base::consensus::{BoxFuture, ProposeError, SharedConsensus};
-use rookery_base::ids::{Epoch, GroupId, Incarnation, NodeId, Sequence};
+use rookery_base::ids::{Epoch, GroupId, Incarnation, Sequence};
 use rookery_base::limits::PROPOSAL_QUEUE;
-use rookery_shard::{ClaimKey, Proposal, Round, Ticket};
+use rookery_shard::{Proposal, Round, Ticket};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinSet;
@@ -22,7 +21,7 @@ use tracing::error;
 use super::protocol::flush::Flushes;
 use super::protocol::stream::{Answer, Batch, Next, Stream, Urgency, Wake};
 use super::{BOUNDS, LocalShards, sleep};
-use crate::control::{SharedControl, SharedMeta};
+use crate::control::SharedMeta;
 
 /// Proposals of one stream that may be in flight. The others wait in its queue.
 const WINDOW: usize = 1024;
@@ -44,8 +43,6 @@ pub(super) struct Streams {
 /// What the task of a stream needs.
 #[derive(Clone)]
 struct Context {
-    node: NodeId,
-    control: SharedControl,
     clock: SharedClock,
     consensus: SharedConsensus,
     meta: SharedMeta,
@@ -80,8 +77,6 @@ pub(super) struct PendingProposal {
 impl Streams {
     /// No streams yet. Their tasks will run on `runtime`.
     pub(super) fn new(
-        node: NodeId,
-        control: SharedControl,
         clock: SharedClock,
         consensus: SharedConsensus,
         meta: SharedMeta,
@@ -90,7 +85,7 @@ impl Streams {
     ) -> Self {
         let (flusher, mut tasks) = (Arc::<Flusher>::default(), JoinSet::new());
         tasks.spawn_on(flusher.clone().run(clock.clone()), &runtime);
-        let context = Context { node, control, clock, consensus, meta, shards, flusher };
+        let context = Context { clock, consensus, meta, shards, flusher };
         Self { context, runtime, by_group: Mutex::default(), tasks: Mutex::new(tasks) }
     }
 
@@ -123,25 +118,6 @@ impl Streams {
         self.stream(group, incarnation).push(incarnation, proposal, urgency, waiter)
     }
 
-    /// As [`Streams::push`], for a release that may wait for its turn.
-    pub(super) fn push_paced(
-        &self,
-        incarnation: Incarnation,
-        group: GroupId,
-        key: ClaimKey,
-        release: Proposal,
-        waiter: Waiter,
-    ) -> Result<(), ProposeError> {
-        let stream = self.stream(group, incarnation);
-        stream.wake(stream.change(incarnation, |state| state.push_paced(key, release, waiter))?);
-        Ok(())
-    }
-
-    /// See [`Context::longest_round_trip`].
-    pub(super) fn longest_round_trip(&self) -> Duration {
-        self.context.longest_round_trip()
-    }
-
     /// Gives a proposal up. Its waiter is not called, unless that happens at this moment. True if the proposal was sent
     /// already, and may take effect.
     pub(super) fn give_up(&self, group: GroupId, ticket: Ticket) -> bool {
@@ -154,10 +130,10 @@ impl Streams {
         heard.max(self.context.shards.epoch(group))
     }
 
-    /// Makes everything in the queue of a stream urgent, because somebody waits for the release of `key`.
-    pub(super) fn expedite(&self, group: GroupId, key: &ClaimKey) {
+    /// Makes everything in the queue of a stream urgent.
+    pub(super) fn expedite(&self, group: GroupId) {
         if let Some(stream) = self.existing(group) {
-            let wake = stream.state.lock().expedite(key);
+            let wake = stream.state.lock().expedite();
             stream.wake(wake);
         }
     }
@@ -184,14 +160,6 @@ impl Streams {
             stream
         });
         stream.clone()
-    }
-}
-
-impl Context {
-    /// The round trip to the farthest live node of the cell, without waits in queues.
-    fn longest_round_trip(&self) -> Duration {
-        let others = self.meta.live().into_iter().filter(|it| it.node != self.node);
-        others.map(|it| self.control.distance(it.node).least).max().unwrap_or_default()
     }
 }
 
@@ -223,10 +191,9 @@ impl Flusher {
             if !pause.is_zero() {
                 tokio::time::sleep(pause).await;
             }
-            let now = clock.now();
-            let due = self.flushes.lock().due(now);
+            let due = self.flushes.lock().due(clock.now());
             for stream in due {
-                stream.state.lock().flush(now, || stream.context.longest_round_trip());
+                stream.state.lock().flush();
                 stream.changed.notify_one();
             }
         }
@@ -254,23 +221,14 @@ impl ShardStream {
         // Only claims need the epoch.
         let applied = if proposal.heard_mut().is_some() { shards.epoch(self.group) } else { Epoch(0) };
         let now = clock.now();
-        let (ticket, wake) = self.change(incarnation, |state| state.push(now, applied, proposal, urgency, waiter))?;
-        self.wake(wake);
-        Ok(ticket)
-    }
-
-    /// Changes the stream on behalf of `incarnation`. The proposals of an earlier incarnation are given up first.
-    fn change<T>(
-        &self,
-        incarnation: Incarnation,
-        change: impl FnOnce(&mut Stream<Waiter>) -> Result<T, ProposeError>,
-    ) -> Result<T, ProposeError> {
         let mut state = self.state.lock();
         let earlier = state.begin_incarnation(incarnation)?;
-        let changed = change(&mut state);
+        let pushed = state.push(now, applied, proposal, urgency, waiter);
         drop(state);
         earlier.into_iter().for_each(|waiter| waiter(Err(ProposeError::Unknown)));
-        changed
+        let (ticket, wake) = pushed?;
+        self.wake(wake);
+        Ok(ticket)
     }
 
     fn wake(self: &Arc<Self>, wake: Wake) {

@@ -8,7 +8,8 @@ use rookery_base::ids::{BrokerId, Epoch};
 
 use super::Clients;
 use super::connection::{Phase, Queued};
-use crate::core::keys::{ConnKey, FOR_TURN};
+use crate::core::gates::GateId;
+use crate::core::keys::{ConnKey, FOR_END, FOR_TURN};
 use crate::core::view::Admitted;
 
 /// After this wait, the client may have given up unnoticed and be served elsewhere. Its claim must not displace that
@@ -77,11 +78,11 @@ impl Clients {
         });
     }
 
-    /// Whether the connection still waits for its turn.
-    pub fn awaits_turn(&self, key: ConnKey) -> bool {
+    /// Whether the connection still waits for its turn at the gate.
+    pub fn awaits_turn(&self, gate: GateId, key: ConnKey) -> bool {
         self.conn(key).is_some_and(|conn| match conn.phase {
             Phase::Queued(_) => true,
-            Phase::Active(_) => conn.blocked_on == Some(FOR_TURN),
+            Phase::Active(_) => conn.blocked_on == Some(if gate == GateId::Disconnects { FOR_END } else { FOR_TURN }),
             _ => false,
         })
     }

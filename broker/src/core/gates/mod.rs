@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use rookery_base::clock::Moment;
-use rookery_base::ids::BrokerId;
-use rookery_base::limits::{ADMISSION_DELAY, FORWARD_QUANTUM_BYTES};
+use rookery_base::ids::{BrokerId, Nonce};
+use rookery_base::limits::{ADMISSION_DELAY, FORWARD_QUANTUM_BYTES, PUBLISH_TIMEOUT};
 use rookery_base::mutants::Mutant;
 use rookery_base::quota::Ticket;
 
@@ -23,6 +23,8 @@ use crate::mqtt::codec::PacketId;
 pub const PUBLISH_FLOOR: usize = FORWARD_QUANTUM_BYTES;
 /// The same for CONNECTs, and for SUBSCRIBEs and UNSUBSCRIBEs.
 const REQUEST_FLOOR: usize = 4;
+/// The same for lost connections. It is higher, so that they end faster than new ones begin.
+const DISCONNECT_FLOOR: usize = 16;
 
 /// Names a gate. Work with different bottlenecks has different gates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,6 +37,8 @@ pub enum GateId {
     Subscribes,
     /// CONNECT, and the first subscriptions of each connection.
     Connects,
+    /// Lost connections. Their ends release claims, withdraw filters and fire wills.
+    Disconnects,
 }
 
 impl GateId {
@@ -43,6 +47,7 @@ impl GateId {
             Self::Shards | Self::Route(_) => Work::Publishes,
             Self::Subscribes => Work::Subscribes,
             Self::Connects => Work::Connects,
+            Self::Disconnects => Work::Disconnects,
         }
     }
 
@@ -50,6 +55,7 @@ impl GateId {
         match self.work() {
             Work::Publishes => PUBLISH_FLOOR,
             Work::Subscribes | Work::Connects => REQUEST_FLOOR,
+            Work::Disconnects => DISCONNECT_FLOOR,
         }
     }
 }
@@ -122,6 +128,8 @@ pub struct Gates {
     all: BTreeMap<GateId, Gate>,
     /// By connection and packet identifier. A CONNECT has none.
     requests: BTreeMap<(ConnKey, Option<PacketId>), Request>,
+    /// The lost connections whose releases are in flight, and since when.
+    disconnects: BTreeMap<Nonce, (BrokerId, Moment)>,
     /// The gates at which somebody waits, and that may have room.
     due: BTreeSet<GateId>,
     passing: Passing,
@@ -201,6 +209,19 @@ impl Gates {
         }
     }
 
+    /// A lost connection has passed its gate, and its claim is being released.
+    pub fn begin_disconnect(&mut self, now: Moment, broker: BrokerId, nonce: Nonce) {
+        self.begin(now, GateId::Disconnects, broker, Ticket::new(now, 1));
+        self.disconnects.insert(nonce, (broker, now));
+    }
+
+    /// The claim is released. Does nothing for a connection that has not passed the gate.
+    pub fn finish_disconnect(&mut self, now: Moment, nonce: Nonce) {
+        if let Some((broker, began)) = self.disconnects.remove(&nonce) {
+            self.finish(now, GateId::Disconnects, broker, Ticket::new(began, 1));
+        }
+    }
+
     /// Whether [`Gates::begin_turn`] may find somebody.
     #[inline]
     pub fn is_due(&self) -> bool {
@@ -209,10 +230,10 @@ impl Gates {
 
     /// Ends the current turn, and begins the next one if a gate has room. `still_waits` is false for connections that
     /// have ended.
-    pub fn begin_turn(&mut self, now: Moment, still_waits: impl Fn(ConnKey) -> bool) -> Option<Turn> {
+    pub fn begin_turn(&mut self, now: Moment, still_waits: impl Fn(GateId, ConnKey) -> bool) -> Option<Turn> {
         self.passing = Passing::Nobody;
         while let Some(&gate) = self.due.first() {
-            if let Some((broker, who)) = self.gate(gate).next(now, &still_waits) {
+            if let Some((broker, who)) = self.gate(gate).next(now, |key| still_waits(gate, key)) {
                 self.passing = Passing::First;
                 return Some(Turn { gate, broker, who });
             }
@@ -228,15 +249,17 @@ impl Gates {
 
     /// Whether no gate has been used for some seconds.
     pub fn is_unused(&self) -> bool {
-        self.all.is_empty()
+        self.all.is_empty() && self.disconnects.is_empty()
     }
 
     /// Time has passed. Returns who waits.
-    pub fn tick(&mut self, now: Moment, targets: Targets, still_waits: impl Fn(ConnKey) -> bool) -> Backlog {
+    pub fn tick(&mut self, now: Moment, targets: Targets, still_waits: impl Fn(GateId, ConnKey) -> bool) -> Backlog {
         self.targets = targets;
+        // Not every release is confirmed. The windows have long forgotten these.
+        self.disconnects.retain(|_, (_, began)| now.since(*began) < PUBLISH_TIMEOUT);
         let mut backlog = Backlog::default();
         self.all.retain(|id, gate| {
-            gate.tick(now, targets.of(*id), &still_waits);
+            gate.tick(now, targets.of(*id), |key| still_waits(*id, key));
             backlog.add(id.work(), gate.waiters(), gate.overload(now));
             if gate.has_waiters() {
                 self.due.insert(*id);

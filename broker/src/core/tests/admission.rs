@@ -185,6 +185,29 @@ fn a_client_that_waits_to_subscribe_is_watched_until_it_sends_what_counts_after_
 }
 
 #[test]
+fn lost_connections_end_as_fast_as_their_claims_are_released_and_a_takeover_does_not_wait() {
+    let mut w = World::new();
+    let fleet: Vec<_> = (0..100).map(|n| w.connect(Version::V5, &n.to_string())).collect();
+    let waiting: Vec<_> = fleet.iter().filter(|(conn, _)| w.core.waits_to_end(w.now, *conn)).collect();
+    assert_eq!(waiting.len(), 84);
+    let ended = |w: &World| Vec::from_iter((16..100).filter(|n| w.core.closing(fleet[*n].0)));
+
+    for (_, nonce) in &fleet[..2] {
+        w.step(Input::Claim(ClaimEvent::Released { nonce: *nonce }));
+    }
+    w.flush();
+    assert!(ended(&w).is_empty(), "less than a quarter of the window is free");
+    w.step(Input::Claim(ClaimEvent::Released { nonce: fleet[2].1 }));
+    w.flush();
+    assert_eq!(ended(&w), Vec::from_iter(16..22), "two for each");
+
+    w.step(Input::Claim(ClaimEvent::Revoked { broker: B, client: "99".into(), nonce: fleet[99].1, epoch: Epoch(1) }));
+    assert_eq!(ended(&w).last(), Some(&99));
+    w.wait(Duration::from_secs(15));
+    assert_eq!(ended(&w).len(), 84, "unconfirmed releases do not stop the others");
+}
+
+#[test]
 fn a_publisher_is_read_as_fast_as_its_messages_are_accepted_and_others_are_not_held_up() {
     for holder in [PEER, Holder::Shard(SHARD)] {
         let mut w = World::new();

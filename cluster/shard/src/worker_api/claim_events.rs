@@ -26,6 +26,8 @@ pub enum ClaimEvent {
     Resumed { nonce: Nonce, subscriptions: Vec<Subscription>, queue: Box<QueueState> },
     /// The result of `Sessions::progress`: whether the shard has stored the connection's oldest unanswered report.
     Progressed { nonce: Nonce, stored: bool },
+    /// The shard has answered the release of a lost connection that nobody waits for. It paces further ones (R21).
+    Released { nonce: Nonce },
 }
 
 /// Why a claim was refused.

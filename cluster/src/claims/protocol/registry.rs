@@ -12,7 +12,7 @@ mod tests;
 #[cfg(test)]
 mod tests_pending;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use rookery_base::clock::Moment;
 use rookery_base::consensus::ProposeError;
@@ -74,8 +74,9 @@ pub struct Registry {
     /// B-tree empty.
     connections: BTreeMap<Nonce, Box<Connection>>,
     pending: PendingClaims,
-    /// Releases in flight. A repeated revocation must not start another.
-    releasing: BTreeSet<(Claimant, Epoch)>,
+    /// Releases in flight. A repeated revocation must not start another. Some have a connection that gets
+    /// [`ClaimEvent::Released`].
+    releasing: BTreeMap<(Claimant, Epoch), Option<(WorkerId, Nonce)>>,
     /// Reports in flight. The queues of the streams bound them.
     reporting: usize,
     resting: RestingClaims,
@@ -94,24 +95,8 @@ struct Connection {
     claim: Claim,
     /// Whether it has no will, events or owner, and its session ends with it. Only then may its claim rest.
     can_rest: bool,
-    terms: Terms,
     /// The session that came with the grant, until the worker asks for it.
     resumption: Option<Box<Resumption>>,
-}
-
-/// What the shard does for a connection if its node's lease ends.
-#[derive(Clone, Copy, Debug, Default)]
-struct Terms {
-    has_will: bool,
-    session_expiry: u32,
-}
-
-impl Terms {
-    /// Whether `leave` asks for the same. Then the client loses nothing if the node fails before the release is sent.
-    fn cover(self, leave: Leave) -> bool {
-        (leave.fire_will || !self.has_will)
-            && leave.keep.map_or(Some(0), |keep| keep.expiry) == Some(self.session_expiry)
-    }
 }
 
 #[derive(Debug)]
@@ -192,11 +177,10 @@ impl Registry {
         }
         let rested = self.resting.take(&key, incarnation);
         let release = rested.and_then(|grant| self.release_rested(key.clone(), grant, Urgency::Now));
-        let terms = Terms { has_will: request.will.is_some(), session_expiry: request.session_expiry };
         let claim = Box::new(PendingClaim::new(now, request));
         self.pending.add(broker, nonce, claim.timer());
         let claim = Claim::Pending(claim);
-        self.connections.insert(nonce, Connection { key, by, worker, claim, can_rest, terms, resumption: None }.into());
+        self.connections.insert(nonce, Connection { key, by, worker, claim, can_rest, resumption: None }.into());
         let propose = self.propose_claim(by);
         self.with_timer(release.into_iter().chain(propose))
     }
@@ -206,9 +190,8 @@ impl Registry {
         let (broker, client) = (key.broker, key.client.clone());
         let claim = Claim::Granted(GrantedClaim { grant, contested: false, renewal: Renewal::Needed });
         self.reused_by.insert(grant.by.nonce, by.nonce);
-        let connection =
-            Connection { key, by, worker, claim, can_rest: true, terms: Terms::default(), resumption: None };
-        self.connections.insert(by.nonce, connection.into());
+        self.connections
+            .insert(by.nonce, Connection { key, by, worker, claim, can_rest: true, resumption: None }.into());
         let event = ClaimEvent::Granted { broker, client, nonce: by.nonce, epoch: grant.epoch, session: None };
         Action::PostNow(worker, event)
     }
@@ -216,10 +199,10 @@ impl Registry {
     /// The connection has ended. Its claim rests, unless it leaves a session or a will, or another connection has
     /// claimed the client ID.
     pub fn release(&mut self, now: Moment, key: ClaimKey, nonce: Nonce, epoch: Epoch, leave: Leave) -> Vec<Action> {
-        let Some(Connection { by, claim, can_rest, terms, .. }) = self.connections.get(&nonce).map(Box::as_ref) else {
+        let Some(Connection { by, worker, claim, can_rest, .. }) = self.connections.get(&nonce).map(Box::as_ref) else {
             return Vec::new();
         };
-        let (by, can_rest, terms) = (*by, *can_rest, *terms);
+        let (by, worker, can_rest) = (*by, *worker, *can_rest);
         let (grant, contested, renewal) = match claim {
             Claim::Granted(GrantedClaim { grant, contested, renewal }) => (*grant, *contested, *renewal),
             Claim::Pending(_) => (Grant { by, epoch }, false, Renewal::NotNeeded),
@@ -230,12 +213,14 @@ impl Registry {
             None
         } else {
             let urgency = if can_wait { Urgency::CanWait } else { Urgency::Now };
-            let is_paced = !can_wait && !contested && terms.cover(leave);
-            match self.start_release(key, grant, leave, urgency, renewal) {
-                Some(Action::Propose(request)) if is_paced => Some(Action::ProposePaced(request)),
-                other => other,
-            }
+            self.start_release(key, grant, leave, urgency, renewal)
         };
+        if leave.fire_will
+            && !contested
+            && let Some(to_tell) = self.releasing.get_mut(&(grant.by, grant.epoch))
+        {
+            *to_tell = Some((worker, nonce));
+        }
         self.with_timer(release)
     }
 
@@ -265,9 +250,9 @@ impl Registry {
                 Vec::new()
             }
             Purpose::Release(by, epoch) => {
-                self.releasing.remove(&(by, epoch));
                 self.stats.releases_dropped += dropped(&answer);
-                Vec::new()
+                let to_tell = self.releasing.remove(&(by, epoch)).flatten();
+                Vec::from_iter(to_tell.map(|(worker, nonce)| Action::Post(worker, ClaimEvent::Released { nonce })))
             }
             Purpose::Abandon => {
                 self.stats.releases_dropped += dropped(&answer);
@@ -408,14 +393,14 @@ impl Registry {
         urgency: Urgency,
         renewal: Renewal,
     ) -> Option<Action> {
-        if self.releasing.contains(&(by, epoch)) {
+        if self.releasing.contains_key(&(by, epoch)) {
             return Some(Action::Expedite(key));
         }
         if self.releasing.len() >= self.bounds.releasing {
             self.stats.releases_dropped += 1;
             return None;
         }
-        self.releasing.insert((by, epoch));
+        self.releasing.insert((by, epoch), None);
         let (client, nonce) = (key.clone(), by.nonce);
         let proposal = match renewal {
             // The claim may have a later epoch already. An abandoned claim is named without its epoch.

@@ -4,7 +4,6 @@
 //! urgent proposal waits until everything sent before has its outcome, and then for the next [flush](super::flush).
 //! Proposals that are queued in the meantime are sent with it.
 
-mod releases;
 #[cfg(test)]
 mod tests;
 
@@ -15,9 +14,8 @@ use rookery_base::clock::Moment;
 use rookery_base::consensus::ProposeError;
 use rookery_base::ids::{BrokerId, Epoch, Incarnation, Sequence};
 use rookery_base::limits::{CLAIM_RESEND, MAX_COMMAND_BYTES, MAX_ENTRY_COMMANDS, PROPOSE_TOGETHER_BYTES};
-use rookery_shard::{Bounded, ClaimKey, Command, Outbox, Outcome, Proposal, Round, Sending, ShardLimits, Ticket};
+use rookery_shard::{Bounded, Command, Outbox, Outcome, Proposal, Round, Sending, ShardLimits, Ticket};
 
-use self::releases::PacedReleases;
 use super::flush::FLUSH_EVERY;
 use super::sizes::{PROPOSAL_OVERHEAD, bytes_of};
 
@@ -81,8 +79,6 @@ pub struct Batch {
 #[derive(Debug)]
 pub struct Stream<W> {
     outbox: Outbox<W>,
-    /// They get into the outbox at a flush, and so never overtake their connection's reports.
-    releases: PacedReleases<W>,
     /// The first round of this incarnation. In earlier rounds the same numbers belonged to other proposals.
     first_round: Round,
     phase: Phase,
@@ -122,7 +118,7 @@ impl<W> Stream<W> {
     pub fn new(incarnation: Incarnation, window: usize, max_waiting: usize) -> Self {
         let outbox = Outbox::new(incarnation, window, max_waiting);
         let (first_round, phase, queued) = (outbox.round(), Phase::Idle, Queued::Nothing);
-        Self { outbox, releases: PacedReleases::default(), first_round, phase, queued, in_flight: 0, heard: Epoch(0) }
+        Self { outbox, first_round, phase, queued, in_flight: 0, heard: Epoch(0) }
     }
 
     /// From now on `incarnation` proposes. Returns those who waited for outcomes of an earlier incarnation, which
@@ -137,7 +133,7 @@ impl<W> Stream<W> {
         if incarnation == self.outbox.incarnation() {
             return Ok(Vec::new());
         }
-        let waiters = self.give_up_all();
+        let waiters = self.outbox.give_up_all();
         self.outbox.renew(incarnation);
         (self.first_round, self.in_flight, self.queued) = (self.outbox.round(), 0, Queued::Nothing);
         if self.phase != Phase::AwaitsFlush {
@@ -170,11 +166,6 @@ impl<W> Stream<W> {
         if let Some(heard) = proposal.heard_mut().filter(|heard| **heard == Epoch(0)) {
             *heard = self.heard.max(applied);
         }
-        if let Proposal::Claim { key, .. } | Proposal::WatchedClaim { key, .. } | Proposal::OwnedClaim { key, .. } =
-            &proposal
-        {
-            self.release_out_of_turn(key);
-        }
         let ticket = self.outbox.push(proposal, waiter).map_err(|_| ProposeError::Unavailable)?;
         let wake = match urgency {
             Urgency::Now => self.send_soon(),
@@ -183,32 +174,8 @@ impl<W> Stream<W> {
         Ok((ticket, wake))
     }
 
-    /// Queues the release of a lost connection. It waits for its turn while the shard is slow, and later proposals for
-    /// other clients overtake it.
-    ///
-    /// # Errors
-    /// The queue is full. `waiter` is dropped.
-    pub fn push_paced(&mut self, key: ClaimKey, release: Proposal, waiter: W) -> Result<Wake, ProposeError> {
-        self.release_out_of_turn(&key);
-        if self.releases.has(&key) {
-            return Err(ProposeError::Unavailable);
-        }
-        self.releases.add(key, release, waiter);
-        Ok(self.send_soon())
-    }
-
-    /// Moves the client's paced release to the outbox, if it has one and there is room.
-    fn release_out_of_turn(&mut self, key: &ClaimKey) {
-        if self.outbox.room() > 0
-            && let Some((release, waiter)) = self.releases.take(key)
-        {
-            let _has_room = self.outbox.push(release, waiter);
-        }
-    }
-
-    /// Makes everything in the queue urgent, and the paced release of this client.
-    pub fn expedite(&mut self, key: &ClaimKey) -> Wake {
-        self.release_out_of_turn(key);
+    /// Makes everything in the queue urgent.
+    pub fn expedite(&mut self) -> Wake {
         if self.queued == Queued::Nothing { Wake::No } else { self.send_soon() }
     }
 
@@ -219,20 +186,13 @@ impl<W> Stream<W> {
 
     /// Gives all proposals up, and returns their waiters.
     pub fn give_up_all(&mut self) -> Vec<W> {
-        self.outbox.give_up_all().into_iter().chain(self.releases.give_up_all()).collect()
+        self.outbox.give_up_all()
     }
 
-    /// The flush that the stream waits for has come. `round_trip` gives the longest one to another node.
-    pub fn flush(&mut self, now: Moment, round_trip: impl FnOnce() -> Duration) {
-        if self.phase != Phase::AwaitsFlush {
-            return;
-        }
-        self.phase = Phase::Sending;
-        if !self.releases.is_empty() {
-            let most = self.outbox.room().min(self.outbox.window());
-            for (release, waiter) in self.releases.admit(now, round_trip(), most) {
-                let _has_room = self.outbox.push(release, waiter);
-            }
+    /// The flush that the stream waits for has come.
+    pub fn flush(&mut self) {
+        if self.phase == Phase::AwaitsFlush {
+            self.phase = Phase::Sending;
         }
     }
 
@@ -254,10 +214,7 @@ impl<W> Stream<W> {
                     None => Phase::AwaitsOutcomes,
                 },
                 Phase::AwaitsOutcomes if self.in_flight > 0 => return Next::Wait,
-                Phase::AwaitsOutcomes => {
-                    self.releases.committed(now);
-                    Phase::Idle
-                }
+                Phase::AwaitsOutcomes => Phase::Idle,
                 Phase::Paused(until) if now < until => return Next::Sleep(until),
                 Phase::Paused(_) => Phase::Sending,
             };
@@ -300,7 +257,7 @@ impl<W> Stream<W> {
                 match why {
                     ProposeError::Unavailable | ProposeError::Unknown => Vec::new(),
                     ProposeError::TooLarge | ProposeError::Stopped(_) => {
-                        self.give_up_all().into_iter().map(|waiter| (waiter, Err(why.clone()))).collect()
+                        self.outbox.give_up_all().into_iter().map(|waiter| (waiter, Err(why.clone()))).collect()
                     }
                 }
             }
@@ -342,8 +299,7 @@ impl<W> Stream<W> {
         }
         if batch.numbers.is_empty() {
             // Proposals that the window had no room for are sent as soon as it has.
-            let has_more = self.outbox.has_unsent() || !self.releases.is_empty();
-            self.queued = if has_more { Queued::Urgent } else { Queued::Nothing };
+            self.queued = if self.outbox.has_unsent() { Queued::Urgent } else { Queued::Nothing };
             return None;
         }
         self.in_flight += 1;

@@ -19,8 +19,6 @@ pub enum Action {
     /// [`Registry::queued`](super::Registry::queued). When there is an answer or an error, call
     /// [`Registry::answered`](super::Registry::answered).
     Propose(Request),
-    /// The same for the release of a lost connection, which may wait for its turn.
-    ProposePaced(Request),
     /// Make the stream to this client's shard urgent, because somebody waits for a release in it.
     Expedite(ClaimKey),
     /// Give up the proposal of a claim. Then carry out [`GivenUp::then`].

@@ -1,6 +1,5 @@
 use rookery_base::ids::{BrokerId, IncarnationNumber, NodeId};
 use rookery_shard::Outcome;
-use rookery_shard::worker_api::{ClaimWill, Keep};
 
 use super::*;
 
@@ -234,24 +233,14 @@ fn the_number_of_resting_claims_is_bounded() {
 }
 
 #[test]
-fn a_release_is_paced_only_if_the_end_of_the_lease_would_do_the_same() {
-    let is_paced = |expiry: u32, fire_will: bool, is_revoked: bool| {
-        let mut registry = registry(10, 10, 10);
-        let will = Some(ClaimWill { message: "gone".into(), delay: 0 });
-        registry.claim(at(0), Some(INCARNATION), ClaimRequest { will, ..request(key(), 1, 60) });
+fn a_worker_hears_when_the_release_of_a_lost_connection_is_committed() {
+    let told = |fire_will| {
+        let mut registry = registry(10, 10, 0);
+        claim(&mut registry, 0, 1);
         answer(&mut registry, 0, 1, granted(1));
-        if is_revoked {
-            revoke(&mut registry, 1);
-        }
-        let leave = Leave { keep: Some(Keep { expiry: Some(expiry), home: None }), fire_will };
-        match &without_timers(registry.release(at(0), key(), Nonce(1), Epoch(1), leave))[..] {
-            [Action::ProposePaced(_)] => true,
-            [Action::Propose(_)] => false,
-            other => panic!("{other:?}"),
-        }
+        registry.release(at(0), key(), Nonce(1), Epoch(1), Leave { keep: None, fire_will });
+        without_timers(registry.answered(at(1), Purpose::Release(by(1), Epoch(1)), Ok(Outcome::Done)))
     };
-    assert!(is_paced(60, true, false));
-    assert!(!is_paced(60, false, false), "the client has withdrawn its will");
-    assert!(!is_paced(3600, true, false), "it has prolonged its session");
-    assert!(!is_paced(60, true, true), "another connection waits");
+    assert_eq!(told(true), [Action::Post(WorkerId(0), ClaimEvent::Released { nonce: Nonce(1) })]);
+    assert_eq!(told(false), []);
 }

@@ -23,14 +23,6 @@ fn push(stream: &mut Stream<u64>, now: u64, nonce: u64, urgency: Urgency) -> Wak
     put(stream, now, nonce, urgency).1
 }
 
-fn key(broker: u128, client: u64) -> ClaimKey {
-    ClaimKey { broker: BrokerId(broker), client: client.to_string().into() }
-}
-
-fn flush(stream: &mut Stream<u64>, now: u64) {
-    stream.flush(at(now), || Duration::ZERO);
-}
-
 fn next(stream: &mut Stream<u64>, now: u64) -> Next {
     stream.next(at(now), |_| None)
 }
@@ -40,7 +32,6 @@ fn sent(stream: &mut Stream<u64>, now: u64) -> (Batch, Vec<u64>) {
     let Next::Propose(batch) = next(stream, now) else { panic!("nothing is sent: {stream:?}") };
     let nonce = |command: &Bytes| match Command::decode(command).unwrap() {
         Command::Numbered(Numbered { what: Proposal::Abandon { nonce, .. }, .. }) => nonce.0,
-        Command::Numbered(Numbered { what: Proposal::Claim { nonce, .. }, .. }) => nonce.0,
         Command::Numbered(Numbered { what: Proposal::Nothing, .. }) => 0,
         other => panic!("{other:?}"),
     };
@@ -59,7 +50,7 @@ fn proposals_queued_while_a_batch_is_in_flight_are_sent_together() {
     assert_eq!(push(&mut s, 0, 1, Urgency::Now), Wake::AtFlush);
     assert_eq!(push(&mut s, 0, 2, Urgency::Now), Wake::No);
     assert_eq!(next(&mut s, 0), Next::Wait, "the flush has not come");
-    flush(&mut s, 0);
+    s.flush();
     let (batch, nonces) = sent(&mut s, 1);
     assert_eq!((nonces, next(&mut s, 1)), (vec![1, 2], Next::Wait));
     assert_eq!(push(&mut s, 2, 3, Urgency::Now), Wake::No);
@@ -67,12 +58,12 @@ fn proposals_queued_while_a_batch_is_in_flight_are_sent_together() {
     assert_eq!(next(&mut s, 2), Next::Wait);
     assert_eq!(end(&mut s, 3, batch, Ok(Outcome::Done)), [(1, Ok(Outcome::Done)), (2, Ok(Outcome::Done))]);
     assert_eq!((next(&mut s, 3), next(&mut s, 3)), (Next::AwaitFlush, Next::Wait));
-    flush(&mut s, 0);
+    s.flush();
     let (batch, nonces) = sent(&mut s, 5);
     assert_eq!((nonces, next(&mut s, 5)), (vec![3, 4], Next::Wait));
     end(&mut s, 6, batch, Ok(Outcome::Done));
     assert_eq!(next(&mut s, 6), Next::Wait);
-    flush(&mut s, 0);
+    s.flush();
     assert_eq!(next(&mut s, 6), Next::Wait, "a flush that the stream does not wait for sends nothing");
 }
 
@@ -83,17 +74,17 @@ fn proposals_that_can_wait_are_sent_after_a_while_or_when_expedited() {
     assert_eq!(push(&mut s, 5, 2, Urgency::CanWait), Wake::No);
     assert_eq!(next(&mut s, 5), Next::Sleep(at(10)));
     assert_eq!(next(&mut s, 10), Next::AwaitFlush);
-    flush(&mut s, 0);
+    s.flush();
     let (batch, nonces) = sent(&mut s, 10);
     assert_eq!((nonces, next(&mut s, 10)), (vec![1, 2], Next::Wait));
-    assert_eq!(s.expedite(&key(1, 0)), Wake::No, "it was sent");
+    assert_eq!(s.expedite(), Wake::No, "it was sent");
     // Its time runs while others are in flight.
     assert_eq!(push(&mut s, 20, 3, Urgency::CanWait), Wake::No);
     assert_eq!(next(&mut s, 20), Next::Wait);
     end(&mut s, 25, batch, Ok(Outcome::Done));
     assert_eq!(next(&mut s, 25), Next::Sleep(at(30)));
-    assert_eq!((s.expedite(&key(1, 0)), s.expedite(&key(1, 0))), (Wake::AtFlush, Wake::No));
-    flush(&mut s, 0);
+    assert_eq!((s.expedite(), s.expedite()), (Wake::AtFlush, Wake::No));
+    s.flush();
     assert_eq!(sent(&mut s, 26).1, [3]);
 }
 
@@ -102,7 +93,7 @@ fn a_failed_batch_is_sent_again_after_a_pause_and_a_missing_one_at_once() {
     let mut s = stream();
     _ = push(&mut s, 0, 1, Urgency::Now);
     let given_up = put(&mut s, 0, 2, Urgency::Now).0;
-    flush(&mut s, 0);
+    s.flush();
     let (batch, _) = sent(&mut s, 0);
     let (round, numbers) = (batch.round, batch.numbers.clone());
     assert!(s.give_up(given_up), "the shard may have applied it");
@@ -128,13 +119,13 @@ fn a_failed_batch_is_sent_again_after_a_pause_and_a_missing_one_at_once() {
 fn the_window_bounds_what_is_in_flight() {
     let mut s = stream();
     (1..=6).for_each(|nonce| _ = push(&mut s, 0, nonce, Urgency::CanWait));
-    assert_eq!(s.expedite(&key(1, 0)), Wake::AtFlush);
-    flush(&mut s, 0);
+    assert_eq!(s.expedite(), Wake::AtFlush);
+    s.flush();
     let (batch, nonces) = sent(&mut s, 1);
     assert_eq!((nonces, next(&mut s, 1)), (vec![1, 2, 3, 4], Next::Wait));
     end(&mut s, 2, batch, Ok(Outcome::Done));
     assert_eq!(next(&mut s, 2), Next::AwaitFlush, "the others are urgent now");
-    flush(&mut s, 0);
+    s.flush();
     assert_eq!(sent(&mut s, 3).1, [5, 6]);
 }
 
@@ -142,7 +133,7 @@ fn the_window_bounds_what_is_in_flight() {
 fn every_waiter_hears_that_the_shard_has_stopped() {
     let mut s = stream();
     (1..=2).for_each(|nonce| _ = push(&mut s, 0, nonce, Urgency::Now));
-    flush(&mut s, 0);
+    s.flush();
     let (batch, _) = sent(&mut s, 0);
     _ = push(&mut s, 1, 3, Urgency::Now);
     let why = ProposeError::Stopped("no disk".to_owned());
@@ -155,7 +146,7 @@ fn every_waiter_hears_that_the_shard_has_stopped() {
 fn a_later_incarnation_starts_over() {
     let mut s = stream();
     _ = push(&mut s, 0, 1, Urgency::Now);
-    flush(&mut s, 0);
+    s.flush();
     let (batch, _) = sent(&mut s, 0);
     _ = push(&mut s, 1, 2, Urgency::Now);
     let later = Incarnation { number: IncarnationNumber(2), ..INCARNATION };
@@ -163,7 +154,7 @@ fn a_later_incarnation_starts_over() {
     assert_eq!(s.begin_incarnation(INCARNATION), Err(ProposeError::Unavailable));
     assert_eq!(next(&mut s, 2), Next::Wait);
     assert_eq!(push(&mut s, 3, 3, Urgency::Now), Wake::AtFlush);
-    flush(&mut s, 0);
+    s.flush();
     let (new, nonces) = sent(&mut s, 4);
     assert_eq!((nonces, &new.numbers), (vec![3], &batch.numbers));
     assert_eq!(end(&mut s, 5, batch, Ok(Outcome::Done)), [], "the number belonged to another proposal");
@@ -178,7 +169,7 @@ fn a_claim_has_the_last_epoch_that_its_node_knows_unless_it_brings_one() {
         let (clean_start, session_expiry, will) = (true, 0, None);
         let claim = Proposal::Claim { key, nonce, clean_start, session_expiry, heard: Epoch(own), will };
         assert_eq!(s.push(at(0), Epoch(applied), claim, Urgency::Now, 1).unwrap().1, Wake::AtFlush);
-        flush(&mut s, 0);
+        s.flush();
         let Next::Propose(batch) = next(&mut s, 0) else { panic!("nothing is sent") };
         let Ok(Command::Numbered(numbered)) = Command::decode(&batch.commands[0]) else { panic!("another command") };
         let Proposal::Claim { heard: said, .. } = numbered.what else { panic!("another proposal") };
@@ -186,54 +177,4 @@ fn a_claim_has_the_last_epoch_that_its_node_knows_unless_it_brings_one() {
         end(&mut s, 0, batch, Ok(Outcome::Granted { epoch: Epoch(outcome), session_present: false }));
         assert_eq!(next(&mut s, 0), Next::Wait);
     }
-}
-
-/// A stream with the paced releases of the clients 1 to 1000 of broker 1. Each has its client's number as its nonce.
-fn after_mass_disconnect() -> Stream<u64> {
-    let mut s = Stream::new(INCARNATION, 1024, 10_000);
-    (1..=1000).for_each(|client| lose(&mut s, 1, client));
-    s
-}
-
-fn lose(stream: &mut Stream<u64>, broker: u128, client: u64) {
-    let release = Proposal::Abandon { key: key(broker, client), nonce: Nonce(client) };
-    _ = stream.push_paced(key(broker, client), release, client).unwrap();
-}
-
-/// Sends at `now`, commits after `took`, and returns the nonces.
-fn commit(stream: &mut Stream<u64>, now: u64, took: u64) -> Vec<u64> {
-    flush(stream, now);
-    let (batch, nonces) = sent(stream, now);
-    assert_eq!(next(stream, now), Next::Wait);
-    end(stream, now + took, batch, Ok(Outcome::Done));
-    next(stream, now + took);
-    nonces
-}
-
-#[test]
-fn releases_are_sent_as_fast_as_the_shard_commits_them() {
-    let sizes = |took: u64| {
-        let mut s = after_mass_disconnect();
-        Vec::from_iter((0..7).map(|round| commit(&mut s, round * took, took).len()))
-    };
-    assert_eq!(sizes(5), [8, 16, 32, 64, 128, 256, 496]);
-    assert_eq!(sizes(1000), [8, 10, 12, 13, 14, 14, 14]);
-}
-
-#[test]
-fn other_brokers_and_returning_clients_do_not_wait_for_paced_releases() {
-    let mut s = after_mass_disconnect();
-    lose(&mut s, 2, 5000);
-    let (clean_start, session_expiry, will) = (true, 0, None);
-    let claim =
-        Proposal::Claim { key: key(1, 900), nonce: Nonce(6000), clean_start, session_expiry, heard: Epoch(1), will };
-    _ = s.push(at(0), Epoch(0), claim, Urgency::Now, 6000).unwrap();
-    _ = s.expedite(&key(1, 800));
-    let mut nonces = commit(&mut s, 0, 1000);
-    assert!(nonces.contains(&5000));
-    nonces.retain(|nonce| *nonce != 5000);
-    assert_eq!(nonces, [900, 6000, 800, 1, 2, 3, 4, 5, 6, 7]);
-
-    let later = Incarnation { number: IncarnationNumber(2), ..INCARNATION };
-    assert_eq!(s.begin_incarnation(later).unwrap().len(), 991, "each waiter gets an answer");
 }
