@@ -36,7 +36,7 @@ pub enum Packet {
     Subscribe(u16, String, u8),
     Suback(u16, u8),
     Unsubscribe(u16, String),
-    Unsuback,
+    Unsuback(u16),
     Ping,
     Disconnect(u8),
 }
@@ -124,7 +124,7 @@ pub fn write(version: Version, packet: Packet, out: &mut BytesMut) -> Result<usi
         Packet::Pubcomp(id) => v4::PubComp::new(id).write(out),
         Packet::Ping => v4::PingReq.write(out),
         Packet::Disconnect(_) => v4::Disconnect.write(out),
-        Packet::Connack { .. } | Packet::Suback(..) | Packet::Unsuback => Err(Error::IncorrectPacketFormat),
+        Packet::Connack { .. } | Packet::Suback(..) | Packet::Unsuback(_) => Err(Error::IncorrectPacketFormat),
     }
 }
 
@@ -152,7 +152,7 @@ pub fn read(version: Version, input: &mut BytesMut) -> Result<Option<Packet>, Er
             v5::Packet::PubRel(it) => Packet::Pubrel(it.pkid),
             v5::Packet::PubComp(it) => Packet::Pubcomp(it.pkid),
             v5::Packet::SubAck(it) if it.return_codes.len() == 1 => Packet::Suback(it.pkid, it.return_codes[0] as u8),
-            v5::Packet::UnsubAck(_) => Packet::Unsuback,
+            v5::Packet::UnsubAck(ack) => Packet::Unsuback(ack.pkid),
             v5::Packet::PingResp => Packet::Ping,
             v5::Packet::Disconnect(it) => Packet::Disconnect(it.reason_code as u8),
             _ => return Err(Error::IncorrectPacketFormat),
@@ -171,7 +171,7 @@ pub fn read(version: Version, input: &mut BytesMut) -> Result<Option<Packet>, Er
                 [v4::SubscribeReasonCode::Success(qos)] => Packet::Suback(it.pkid, qos as u8),
                 _ => Packet::Suback(it.pkid, 0x80),
             },
-            v4::Packet::UnsubAck(_) => Packet::Unsuback,
+            v4::Packet::UnsubAck(ack) => Packet::Unsuback(ack.pkid),
             v4::Packet::PingResp => Packet::Ping,
             _ => return Err(Error::IncorrectPacketFormat),
         },

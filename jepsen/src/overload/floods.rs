@@ -32,7 +32,8 @@ const AUDIT_TIMEOUT: Duration = Duration::from_secs(90);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Request {
-    /// A persistent session subscribes to a new filter, and unsubscribes from the one before.
+    /// A persistent session subscribes to a new filter, and its next request removes that. Half of the sessions begin
+    /// with a filter, so that both kinds of requests are mixed however the broker takes turns.
     Subscribe,
     /// A message for an offline session.
     Queued,
@@ -56,6 +57,20 @@ impl Flooder<'_> {
         timeout(PATIENT, self.target.connect(self.place, &format!("flooder-{}", self.place), profile)).await?
     }
 
+    /// Connects, and makes the subscription that counts as sent already.
+    async fn begin(&self) -> io::Result<Connection> {
+        let mut connection = self.connect().await?;
+        if self.sent > 0 {
+            connection.send(Packet::Subscribe(1, self.topic(self.sent), 1));
+            connection.confirmed().await?;
+        }
+        Ok(connection)
+    }
+
+    fn topic(&self, last_level: u64) -> String {
+        format!("flood/{}/{last_level}", self.place)
+    }
+
     async fn run(&mut self, first: Connection, demand: &Demand) {
         let _closed = self.flood(first, demand).await;
         loop {
@@ -73,7 +88,7 @@ impl Flooder<'_> {
             tokio::select! {
                 biased;
                 packet = connection.receive() => {
-                    if let Packet::Puback(id, code) | Packet::Suback(id, code) = packet?
+                    if let Some((id, code)) = answer(&packet?)
                         && let Some((number, operation)) = in_flight.remove(&id)
                         && code < 0x80
                     {
@@ -95,14 +110,14 @@ impl Flooder<'_> {
     /// Queues the next request, and returns its packet identifier.
     fn send(&mut self, connection: &mut Connection) -> u16 {
         self.sent += 1;
-        let id = (self.sent % 30_000 * 2 + 1) as u16;
-        let topic = |last: u64| format!("flood/{}/{last}", self.place);
-        if self.request == Request::Subscribe {
-            connection.send(Packet::Subscribe(id, topic(self.sent), 1));
-            connection.send(Packet::Unsubscribe(id + 1, topic(self.sent - 1)));
+        let id = (self.sent % 60_000 + 1) as u16;
+        if self.request == Request::Subscribe && self.sent % 2 == 1 {
+            connection.send(Packet::Subscribe(id, self.topic(self.sent), 1));
+        } else if self.request == Request::Subscribe {
+            connection.send(Packet::Unsubscribe(id, self.topic(self.sent - 1)));
         } else {
             let payload = [&self.sent.to_be_bytes(), self.padding].concat();
-            connection.publish(id, topic(self.sent % TOPICS), payload.into(), self.request == Request::Retained);
+            connection.publish(id, self.topic(self.sent % TOPICS), payload.into(), self.request == Request::Retained);
         }
         id
     }
@@ -148,6 +163,15 @@ impl Flooder<'_> {
     }
 }
 
+/// The packet identifier and the reason code of the answer to a request.
+fn answer(packet: &Packet) -> Option<(u16, u8)> {
+    match *packet {
+        Packet::Puback(id, code) | Packet::Suback(id, code) => Some((id, code)),
+        Packet::Unsuback(id) => Some((id, 0)),
+        _ => None,
+    }
+}
+
 /// Connects the session that gets the messages of one flooder, and queues its SUBSCRIBE.
 async fn subscriber(target: &Target, place: usize) -> io::Result<Connection> {
     let mut connection = target.connect(place, &format!("subscriber-{place}"), Profile::Session).await?;
@@ -165,11 +189,12 @@ impl Experiment<'_> {
         let padding = &noise(payload_bytes.saturating_sub(size_of::<u64>()));
         // A connection's SUBSCRIBEs are served one at a time, so only many connections can overload a node with them.
         let clients = if request == Request::Subscribe { self.scale.devices().div_ceil(2) } else { PUBLISHERS };
+        let sent = |place: usize| u64::from(request == Request::Subscribe && place % 2 == 1);
         let mut flooders: Vec<_> = (0..clients)
-            .map(|place| Flooder { target, place, request, padding, sent: 0, owed: BTreeSet::new() })
+            .map(|place| Flooder { target, place, request, padding, sent: sent(place), owed: BTreeSet::new() })
             .collect();
         let connections =
-            prepare("a flood's clients connect", clients, async |place| flooders[place].connect().await).await?;
+            prepare("a flood's clients connect", clients, async |place| flooders[place].begin().await).await?;
         let demand = Demand::none();
         let ramp = async {
             let usual = self.throttle().await?;
