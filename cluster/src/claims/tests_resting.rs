@@ -120,6 +120,7 @@ async fn a_connection_with_a_session_or_a_will_gets_a_new_claim() {
     let lost = Leave { fire_will: true, ..Leave::default() };
     two.sessions.release(BROKER, "c".into(), third, Nonce(3), lost);
     two.claim("c", 4);
+    assert_eq!(two.next().await, ClaimEvent::Released { nonce: Nonce(3) });
     let fourth = two.granted().await;
     assert!(fourth > third);
     // Neither does a claim that somebody waits for.
