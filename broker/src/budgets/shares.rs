@@ -43,7 +43,7 @@ impl Shares {
     }
 
     pub fn held(&self, payer: Payer) -> usize {
-        self.held.get(&payer).map_or(0, |(_, bytes)| *bytes)
+        self.of(payer).1
     }
 
     pub fn large(&self) -> Vec<(BrokerId, usize)> {

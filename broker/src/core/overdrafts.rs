@@ -1,7 +1,7 @@
 //! Bounds the small queued messages that a broker gets beyond its memory limit (P12).
 //!
-//! At the limit, live messages are dropped. Queued ones must go on, or one slow client would stop all others. But small
-//! messages are copied for each client, so a large fleet that stops reading would fill the node with its last ones.
+//! At the limit, live messages are dropped. Queued ones must go on, or one slow client would stop all others. But each
+//! client gets its own copy of a small message. If thousands of clients stop reading, those copies can exhaust the memory.
 
 use std::collections::BTreeMap;
 
@@ -59,7 +59,7 @@ impl Overdrafts {
         }
     }
 
-    /// Forgets the connections that have ended, and takes those for whose next messages there is room now.
+    /// Removes closed connections, and returns the waiting ones whose messages now fit.
     pub fn take_waiting(&mut self, is_open: impl Fn(ConnKey) -> bool) -> Vec<ConnKey> {
         let Some(shared) = &self.shared else { return Vec::new() };
         self.by_client.retain(|key, _| is_open(*key));
@@ -74,7 +74,7 @@ impl Overdrafts {
     }
 }
 
-/// Bytes that the broker may add. It leaves as much free as it holds, and one that holds nothing may always begin.
+/// Bytes that the broker may add while leaving as much of the quota free as it uses. At least 1 if it uses none.
 fn left((quota, size): &(Quota, u64), broker: BrokerId) -> usize {
     let held = quota.held(&Holder::NODE.broker(broker));
     let left = size.saturating_sub(quota.held(&Holder::NODE) + held) / 2;

@@ -146,7 +146,7 @@ impl Core {
         for route in &matches.routes {
             match self.routes.holder(*route) {
                 Holder::Worker(worker) => subscribers.push(format!("clients at worker {worker} of this node")),
-                Holder::Peer(node) => subscribers.push(format!("some at node {node}")),
+                Holder::Peer(node) => subscribers.push(format!("clients at node {node}")),
                 Holder::Store | Holder::Shard(_) | Holder::FullQueues(_) | Holder::Fanout(..) => {}
             }
         }

@@ -19,7 +19,7 @@ use crate::mqtt::session::{OutBuffer, Tolerance};
 const REPLY_BYTES: usize = 1 << 20;
 /// Largest CONNECT, bytes. Enough for a token (16 KiB), a user name, a client ID and a will with a payload of 64 KiB.
 const MAX_CONNECT: usize = 128 << 10;
-/// The worker stops reading from a client that waits to subscribe once it keeps so many of its bytes.
+/// The most input that the worker buffers for a client that waits to subscribe, before it stops reading.
 const LISTENED_BYTES: usize = 4 << 10;
 
 /// A connection of this worker.

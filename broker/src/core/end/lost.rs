@@ -1,5 +1,5 @@
 //! Paces the ends of lost connections (R21). Each one is work for shards, other nodes and subscribers, and a whole fleet
-//! may be lost at once. A client that waits counts as connected, like one whose loss nobody has noticed yet.
+//! may be lost at once. While a lost connection waits, the node still treats its client as connected.
 
 use rookery_base::clock::Moment;
 

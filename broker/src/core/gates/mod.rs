@@ -23,7 +23,7 @@ use crate::mqtt::codec::PacketId;
 pub const PUBLISH_FLOOR: usize = FORWARD_QUANTUM_BYTES;
 /// The same for CONNECTs, and for SUBSCRIBEs and UNSUBSCRIBEs.
 const REQUEST_FLOOR: usize = 4;
-/// The same for lost connections. It is higher, so that they end faster than new ones begin.
+/// The same for lost connections. It exceeds the floor for CONNECTs, so that lost connections do not pile up.
 const DISCONNECT_FLOOR: usize = 16;
 
 /// Names a gate. Work with different bottlenecks has different gates.

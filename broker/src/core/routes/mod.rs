@@ -129,8 +129,8 @@ impl Routes {
         self.at_mut(route).take_all_tickets()
     }
 
-    /// A route is *stalled* if its destination has accepted nothing for seconds, though it has enough work. Further
-    /// publishes for it wait outside the gate, so that they do not block publishes for other shards. Returns how
+    /// A route is *stalled* if its destination has accepted nothing for seconds, though it has enough work. New
+    /// publishes for a stalled route do not enter the gate, where they would hold up those for other shards. Returns how
     /// long the destination has been silent.
     #[inline]
     pub fn stalled_for(&self, route: RouteIndex, now: Moment) -> Option<Duration> {

@@ -58,6 +58,15 @@ impl World {
         self.core.stats.publishes_received - before
     }
 
+    /// Six long-connected clients subscribe at once. Returns their connections, and the effects of those that did not wait.
+    fn subscribe_six(&mut self) -> (Vec<ConnKey>, Vec<Effect>) {
+        let old: Vec<_> = (0..6).map(|n| self.connect(Version::V5, &n.to_string()).0).collect();
+        self.wait(Duration::from_secs(10));
+        let begun = old.iter().flat_map(|conn| self.subscribe(*conn, &conn.index.to_string(), QoS::AtMostOnce));
+        let begun = begun.collect();
+        (old, begun)
+    }
+
     fn wanted_by(&mut self, holder: Holder, broker: BrokerId, filter: &str) {
         let changes = vec![InterestChange::Add { holder, broker, filter: filter.into(), need: Need::Acceptance }];
         self.step(Input::Feed(&OneShard::filters(changes)));
@@ -155,25 +164,20 @@ fn r5_after_a_long_wait_a_claim_names_the_epoch_of_its_arrival() {
 #[test]
 fn the_first_subscription_of_a_new_connection_does_not_wait_behind_a_flood() {
     let mut w = World::new();
-    let old: Vec<_> = (0..6).map(|n| w.connect(Version::V5, &n.to_string()).0).collect();
-    w.wait(Duration::from_secs(10));
-    let begun: Vec<_> =
-        old.iter().flat_map(|conn| w.subscribe(*conn, &conn.index.to_string(), QoS::AtMostOnce)).collect();
+    let (old, begun) = w.subscribe_six();
     assert_eq!(begun.len(), 4);
     let (new, _) = w.connect(Version::V5, "new");
     assert!(matches!(w.subscribe(new, "t", QoS::AtMostOnce)[..], [Effect::Subscribe { .. }]));
 
     let Effect::Subscribe { token, .. } = begun[0] else { panic!("{begun:?}") };
     assert_eq!(w.step(Input::Barrier { token, seen: true }).len(), 2, "the two that waited");
+    assert!(w.core.wants_read(old[4]) && w.core.wants_read(old[5]));
 }
 
 #[test]
 fn a_client_that_waits_to_subscribe_is_watched_until_it_sends_what_counts_after_it_has_left() {
     let mut w = World::new();
-    let old: Vec<_> = (0..6).map(|n| w.connect(Version::V5, &n.to_string()).0).collect();
-    w.wait(Duration::from_secs(10));
-    let begun: Vec<_> =
-        old.iter().flat_map(|conn| w.subscribe(*conn, &conn.index.to_string(), QoS::AtMostOnce)).collect();
+    let (old, begun) = w.subscribe_six();
     let (leaves, publishes) = (old[4], old[5]);
     w.packet(leaves, Version::V5, &Packet::Pingreq);
     w.packet(publishes, Version::V5, &Packet::Publish(Box::new(Publish { topic: "t".into(), ..Publish::default() })));
