@@ -71,6 +71,8 @@ impl Level {
     pub const IDENTITY_SHARES: Level = Level(14);
     /// Brokers have the limit `strict_receive_maximum`.
     pub const STRICT_RECEIVE_MAXIMUM: Level = Level(14);
+    /// Shards count deliveries and drops, keep dead letters, and slow down links. Named queues have options.
+    pub const WORK_QUEUES: Level = Level(14);
     /// The highest level that this binary supports.
     pub const LATEST: Level = Level(14);
 }

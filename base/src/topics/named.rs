@@ -12,6 +12,7 @@ use time::format_description::well_known::Rfc3339;
 use super::share::name_hash;
 use crate::clock::UnixMillis;
 use crate::ids::{BrokerId, NamedQueueId};
+use crate::limits::WhenFull;
 
 /// Most partitions of a queue.
 pub const MAX_PARTITIONS: u16 = 16;
@@ -41,6 +42,33 @@ pub struct NamedQueue {
     pub purges: u64,
     /// When it was created.
     pub created_on: UnixMillis,
+    /// What it does with jobs that fail, and when it is full.
+    pub options: QueueOptions,
+    /// How often its settings were changed.
+    pub updates: u64,
+}
+
+/// The optional behavior of a named queue. The default turns everything off.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueueOptions {
+    /// A delivery fails if the consumer does not acknowledge it within this time, seconds. 0: no limit.
+    pub ack_timeout_s: u32,
+    /// A job becomes a dead letter once so many of its deliveries have failed. 0: no limit.
+    pub max_deliveries: u32,
+    /// Whether a delivery fails if its PUBACK has an error code.
+    pub retries_on_error: bool,
+    /// Replaces the broker's `queue_full`.
+    pub when_full: Option<WhenFull>,
+    /// Whether new messages are only kept for replays. Such a queue has no consumers.
+    pub is_replay_only: bool,
+}
+
+impl QueueOptions {
+    /// Whether a job can fail while its consumer stays connected, or can become a dead letter. QoS 2 would forbid both,
+    /// so consumers of such a queue get at most QoS 1.
+    pub fn handles_failures(&self) -> bool {
+        self.ack_timeout_s > 0 || self.max_deliveries > 0 || self.retries_on_error
+    }
 }
 
 impl NamedQueue {
@@ -158,6 +186,8 @@ mod tests {
             partitions: count,
             partition_bytes: 1,
             purges: 0,
+            options: QueueOptions::default(),
+            updates: 0,
             created_on,
         };
         queue.partition_keys().collect()

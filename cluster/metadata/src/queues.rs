@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use rookery_base::ids::{BrokerId, NamedQueueId};
-use rookery_base::topics::{MAX_PARTITIONS, NamedQueue, QueueFilter};
+use rookery_base::topics::{MAX_PARTITIONS, NamedQueue, QueueFilter, QueueOptions};
 use serde::{Deserialize, Serialize};
 
 use super::apply::{Answer, Cx};
@@ -73,8 +73,19 @@ pub(super) fn run(state: &mut State, cx: Cx, change: &QueueChange) -> Answer {
     match change.clone() {
         QueueChange::Create { id, broker, name, filter, keep_s, partitions, partition_bytes } => {
             let (name, created_on) = (name.to_string(), cx.at);
-            let queue =
-                NamedQueue { id, broker, name, filter, keep_s, partitions, partition_bytes, purges: 0, created_on };
+            let queue = NamedQueue {
+                id,
+                broker,
+                name,
+                filter,
+                keep_s,
+                partitions,
+                partition_bytes,
+                purges: 0,
+                created_on,
+                options: QueueOptions::default(),
+                updates: 0,
+            };
             check_settings(&queue, check_room(state, &queue)?)?;
             let held = state.queues.iter().map(|(broker, all)| (state.namespace_holder(*broker), all.len()));
             SHARED.check_share(state, (state.namespace_holder(broker), 1), state.queue_count(), held)?;

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use rookery_base::clock::UnixMillis;
 use rookery_base::consensus::LogEnd;
-use rookery_base::ids::{BrokerId, GroupId, LogIndex};
+use rookery_base::ids::{BrokerId, GroupId, LogIndex, NamedQueueId};
 use rookery_base::topics::NamedQueue;
 use rookery_cluster::backup::Retained;
 use rookery_metadata::Undelivered;
@@ -53,7 +54,25 @@ impl Numbered for CopyMetadata {
 
 /// Gives the home's shards a named queue that the metadata has at this index.
 #[derive(Clone, Serialize, Deserialize)]
-pub struct SetQueue(pub NamedQueue, pub LogIndex);
+pub struct SetQueue {
+    /// The ID of the queue.
+    pub id: NamedQueueId,
+    /// Its broker.
+    pub broker: BrokerId,
+    /// The other fields that a queue had in 0.2.0. Later releases read the queue from their own metadata.
+    released: (String, String, u32, u16, u64, u64, UnixMillis),
+    /// The index.
+    pub as_of: LogIndex,
+}
+
+impl SetQueue {
+    /// For a queue that the metadata has at the index `as_of`.
+    pub fn new(queue: NamedQueue, as_of: LogIndex) -> Self {
+        let NamedQueue { id, broker, name, filter, keep_s, partitions, partition_bytes, purges, created_on, .. } =
+            queue;
+        Self { id, broker, released: (name, filter, keep_s, partitions, partition_bytes, purges, created_on), as_of }
+    }
+}
 
 impl Numbered for SetQueue {
     const NUMBER: u8 = 3;

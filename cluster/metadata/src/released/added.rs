@@ -9,8 +9,12 @@ use super::Release;
 pub(super) const ADDED: &[(Release, &[(&str, &str)])] =
     &[(Release([0, 2, 0]), IN_0_2_0), (Release([0, 3, 0]), IN_0_3_0)];
 
-const IN_0_3_0: &[(&str, &str)] =
-    &[("BrokerLimits", "strict_receive_maximum"), ("ClusterSettings", "closes_on_transient")];
+const IN_0_3_0: &[(&str, &str)] = &[
+    ("BrokerLimits", "strict_receive_maximum"),
+    ("ClusterSettings", "closes_on_transient"),
+    ("NamedQueue", "options updates"),
+    ("QueueOptions", "ack_timeout_s is_replay_only max_deliveries retries_on_error when_full"),
+];
 
 const IN_0_2_0: &[(&str, &str)] = &[
     ("AccessChange", "CreateUser DeleteUser List PatchRules PutUsers RemoveLists SetRules UpdateUser"),

@@ -179,7 +179,7 @@ impl ClusterView for Admin {
             match (self.metadata.view().cell_of(queue.broker), self.cells.cluster().feeds.get()) {
                 (CellId::CLUSTER, None) => false,
                 (CellId::CLUSTER, Some(feeds)) => feeds.set_queue(&queue, as_of).await,
-                (home, _) => self.queries.ask_any(home, SetQueue(queue, as_of)).await.is_some(),
+                (home, _) => self.queries.ask_any(home, SetQueue::new(queue, as_of)).await.is_some(),
             }
         })
     }

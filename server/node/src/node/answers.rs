@@ -112,8 +112,10 @@ async fn copy_retained(
     backup::read_retained(&services.store, broker, after).await.ok()
 }
 
-async fn set_queue(cells: Arc<Cells>, home: CellId, SetQueue(queue, as_of): SetQueue) -> Option<()> {
+async fn set_queue(cells: Arc<Cells>, home: CellId, SetQueue { id, broker, as_of, .. }: SetQueue) -> Option<()> {
     let services = serving(&cells, home)?;
     services.metadata.wait_applied(as_of).await.ok()?;
-    services.feeds.get()?.set_queue(&queue, as_of).await.then_some(())
+    let view = services.metadata.view();
+    let queue = view.queues_of(broker)?.iter().find(|queue| queue.id == id)?;
+    services.feeds.get()?.set_queue(queue, view.applied()).await.then_some(())
 }

@@ -9,7 +9,19 @@ use crate::worker_api::Home;
 
 fn jobs(partitions: u16, keep_s: u32, partition_bytes: u64) -> NamedQueue {
     let (id, name, filter, created_on) = (NamedQueueId(9), "jobs".into(), "t/#".into(), UnixMillis(0));
-    NamedQueue { id, broker: BROKER, name, filter, keep_s, partitions, partition_bytes, purges: 0, created_on }
+    NamedQueue {
+        id,
+        broker: BROKER,
+        name,
+        filter,
+        keep_s,
+        partitions,
+        partition_bytes,
+        purges: 0,
+        created_on,
+        options: Default::default(),
+        updates: 0,
+    }
 }
 
 impl Shard {
