@@ -14,6 +14,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use rookery_base::clock::{Moment, UnixMillis};
 use rookery_base::ids::{BrokerId, Epoch, GroupId, Incarnation, IncarnationNumber, NodeId, WorkerId};
+use rookery_base::level::Level;
 use rookery_shard::worker_api::{FeedEvent, InterestChange, Receipt, Sharding};
 
 use self::shard::Event;
@@ -123,6 +124,10 @@ impl Sharding for OneShard {
     fn time(&self) -> Option<UnixMillis> {
         Some(UnixMillis(self.unix_millis.load(Ordering::Relaxed)))
     }
+
+    fn level(&self) -> Level {
+        Level::LATEST
+    }
 }
 
 impl Default for Rig {
@@ -156,10 +161,18 @@ impl Rig {
     }
 
     /// The worker's node dies, and a new worker of another node takes its place. Only the shard remains.
-    pub fn fail_over(&mut self) {
+    pub fn fail_over(&mut self) -> Vec<Effect> {
         let incarnation = self.shard.fail_over();
         self.core = Core::new(WorkerId(0), incarnation, 7, self.sharding.clone());
-        self.run(Input::InterestComplete);
+        self.run(Input::InterestComplete)
+    }
+
+    /// The whole cluster is lost, and a new one is restored from a backup that was made just now.
+    pub fn restore(&mut self) -> Vec<Effect> {
+        let incarnation = Incarnation { node: NodeId(1), number: IncarnationNumber(1) };
+        self.shard = self.shard.restored(incarnation);
+        self.core = Core::new(WorkerId(0), incarnation, 7, self.sharding.clone());
+        self.run(Input::InterestComplete)
     }
 
     /// Gives the core an input, and returns its effects.
@@ -191,7 +204,7 @@ impl Rig {
                     effect => others.extend(self.shard.perform(self.view.wall, effect)),
                 }
             }
-            pending.extend(match self.shard.next_event() {
+            pending.extend(match self.shard.next_event(self.view.wall) {
                 Some(Event::Claim(event)) => self.step(Input::Claim(event)),
                 Some(Event::Feed(event)) => self.step(Input::Feed(&event)),
                 Some(Event::Will { token, broker, will }) => self.step(Input::Will { token, broker, will: &will }),

@@ -260,9 +260,12 @@ impl Shared {
             Effect::InterestSeen { token } => services.interest_seen(worker, token),
             Effect::Send { to: Holder::Worker(to), batch } => self.post(to, batch),
             Effect::Send { to: Holder::Peer(peer), batch } => self.send(peer, batch),
-            Effect::Send { to: Holder::Shard(_) | Holder::FullQueues(_) | Holder::Fanout(..), .. }
+            Effect::Send {
+                to: Holder::Shard(_) | Holder::FullQueues(_) | Holder::SlowQueues(_) | Holder::Fanout(..),
+                ..
+            }
             | Effect::Feed { .. }
-            | Effect::Borrow { .. }
+            | Effect::Consume { .. }
             | Effect::ReadDropped { .. } => self.tell_feeds(effect),
             Effect::Progress { nonce, epoch, progress } => services.progress(nonce, epoch, *progress),
             Effect::Send { to: Holder::Store, batch } => self.keep_batch(Vec::new(), batch),

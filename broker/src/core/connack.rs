@@ -54,7 +54,7 @@ impl Core {
             return self.fault(key, Fault::End(ending), out);
         }
         self.open_feed(key, out);
-        self.begin_borrowing(key, out);
+        self.begin_consuming(key, out);
         self.drop_unsent(key);
         self.continue_reads(key);
         self.clients.resume(key);

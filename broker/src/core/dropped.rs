@@ -151,15 +151,11 @@ impl Core {
         }
     }
 
-    /// The client's connection has ended. Reports the messages that waited for it in this worker's memory.
-    pub(super) fn report_queue(&mut self, client: &mut Client) {
-        if !self.tenants[client.tenant()].wants_dropped() {
-            return;
-        }
-        let id = client.id().clone();
+    /// The client's connection has ended. Drops the messages that waited for it in this worker's memory.
+    pub(super) fn drop_queue(&mut self, client: &mut Client) {
         for unsent in client.session_mut().take_queue(self.clock) {
-            let label = DropReason::Subscriber(unsent.why).label();
-            self.report_drop(client.tenant(), label, Missed::By(&id), &unsent.message());
+            let why = DropReason::Subscriber(unsent.why);
+            self.drop_message(client.tenant(), why, Missed::By(client.id()), &unsent.message());
         }
     }
 

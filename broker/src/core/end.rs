@@ -18,7 +18,7 @@ use super::history::{Cause, Past};
 use super::read::Fault;
 use super::{ConnKey, Core, Effect, Transport, View};
 use crate::mqtt::codec::{Disconnect, ReasonCode, Version};
-use crate::mqtt::session::Ending;
+use crate::mqtt::session::{Departure, Ending};
 
 /// Refuses a CONNECT. Unlike other quotas, this one frees up by itself, as connections end.
 pub(super) const NO_MEMORY: Ending =
@@ -52,6 +52,14 @@ impl Farewell {
             // The broker was deleted, and its sessions with it.
             ReasonCode::ADMINISTRATIVE_ACTION => Self::for_good(Cause::Server(ending)),
             _ => Self::lost(Cause::Server(ending)),
+        }
+    }
+
+    fn departure(self) -> Departure {
+        match self.cause {
+            Cause::Client(_) => Departure::Orderly,
+            Cause::Lost => Departure::Abrupt,
+            Cause::Server(ending) => Departure::after(ending),
         }
     }
 
@@ -193,7 +201,7 @@ impl Core {
             // Nobody has these QoS 2 publishes, and the client repeats them.
             self.held.withdraw(&owner, |conn, ack| conn == key && client.session_mut().withdraw(ack));
         }
-        self.end_borrowing(&mut client, out);
+        self.end_consuming(&mut client, farewell.departure(), out);
         let report = self.close_feed(&mut client, leave.keep.is_some(), out);
         let may_be_overtaken = farewell.fire_will || client.has_unawaited();
         let awaits_all =
@@ -202,7 +210,7 @@ impl Core {
         let (nonce, release) = (client.nonce(), release(&client, leave, after));
         let routes = client.unawaited_routes();
         self.release_when_accepted(Releasing { owner, nonce, release, report, awaits_all, routes, shards }, out);
-        self.report_queue(&mut client);
+        self.drop_queue(&mut client);
         let first = out.len();
         self.forget_client(key, client, buffered, out);
         if leave.keep.is_some() {

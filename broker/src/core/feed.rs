@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use rookery_base::clock::{Moment, UnixMillis};
 use rookery_base::ids::{BrokerId, ClientId, GroupId, SessionName};
+use rookery_base::level::Level;
 use rookery_base::limits::PUBLISH_TIMEOUT;
 use rookery_shard::worker_api::{FeedOrder, Holder, QueueState, Reader, Refusals, Sharding, Stretch};
 use rookery_shard::{Addressed, Progress, Receivers};
@@ -38,6 +39,8 @@ pub(super) struct Feeds {
     due: BTreeSet<ConnKey>,
     unreported: BTreeSet<ConnKey>,
     next_report: Moment,
+    /// The connections whose deliveries have deadlines.
+    timed: BTreeSet<ConnKey>,
     /// When this worker began to wait for the shards' filters.
     began: Option<Moment>,
     refusals: Arc<Refusals>,
@@ -55,6 +58,7 @@ impl Feeds {
             due: BTreeSet::new(),
             unreported: BTreeSet::new(),
             next_report: Moment::default(),
+            timed: BTreeSet::new(),
             began: None,
             refusals: Arc::default(),
             without_room: WaitList::default(),
@@ -85,6 +89,11 @@ impl Feeds {
 
     pub fn time(&self) -> Option<UnixMillis> {
         self.sharding.time()
+    }
+
+    /// Whether the shards make links wait for slow clients.
+    pub fn paces_links(&self) -> bool {
+        self.sharding.level() >= Level::WORK_QUEUES
     }
 
     pub fn refusals(&self) -> &Refusals {
@@ -142,7 +151,7 @@ impl Core {
         let [now, later] =
             [false, client.admitted().ingest().is_none()].map(|it| feed.stop(at, session.open_publishes(it)));
         let later = (later != now).then(|| report(Progress { stop: Some(later), ..Progress::default() }));
-        out.extend(client.session_mut().feed_mut()?.last_reports(now).into_iter().map(report));
+        out.extend(client.session_mut().last_reports(now).into_iter().map(report));
         later
     }
 
@@ -273,11 +282,14 @@ impl Core {
     /// The connection may have something for a shard.
     pub(super) fn note_feed(&mut self, key: ConnKey) {
         if let Some(session) = self.clients.served(key).map(Client::session) {
-            if session.are_loans_due() || session.feed().is_some_and(|feed| feed.is_due()) {
+            if session.are_jobs_due() || session.feed().is_some_and(|feed| feed.is_due()) {
                 self.feeds.due.insert(key);
             }
             if session.feed().is_some_and(|feed| feed.has_unreported()) {
                 self.feeds.unreported.insert(key);
+            }
+            if session.has_deadlines() {
+                self.feeds.timed.insert(key);
             }
         }
     }
@@ -291,6 +303,9 @@ impl Core {
     pub(super) fn tick_feeds(&mut self, now: Moment, out: &mut Vec<Effect>) {
         self.feeds.began.get_or_insert(now);
         self.resume_feeds(out);
+        for key in std::mem::take(&mut self.feeds.timed) {
+            self.check_deadlines(now, key, out);
+        }
         if now >= self.feeds.next_report {
             self.feeds.next_report = now.next(REPORT_EVERY);
             std::mem::take(&mut self.feeds.unreported).into_iter().for_each(|key| self.tell_shard(key, true, out));
@@ -298,15 +313,15 @@ impl Core {
     }
 
     fn tell_shard(&mut self, key: ConnKey, timed: bool, out: &mut Vec<Effect>) {
-        self.settle_loans(key, out);
+        self.settle_jobs(key, out);
         let is_behind = self.is_behind(key);
         let Some(client) = self.clients.active(key) else { return };
         let (nonce, epoch) = (client.nonce(), client.epoch());
         let is_limited = self.tenants[client.tenant()].memory_limit().is_some();
-        let Some(feed) = client.session_mut().feed_mut() else { return };
-        while let Some(progress) = feed.take_report(timed) {
+        while let Some(progress) = client.session_mut().take_report(timed) {
             out.push(Effect::Progress { nonce, epoch, progress: progress.into() });
         }
+        let Some(feed) = client.session_mut().feed_mut() else { return };
         if !is_behind && let Some(more) = feed.resume(Pause::Client).or_else(|| feed.take_credit(is_limited)) {
             out.extend(order(client, more));
         }

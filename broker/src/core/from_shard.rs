@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use rookery_base::clock::Moment;
 use rookery_base::ids::{BrokerId, GroupId, Nonce};
 use rookery_base::topics::Partition;
-use rookery_shard::worker_api::{Borrower, Fate, Loan, QueueReport, QueueReports, ReportedMessages, Stretch};
+use rookery_shard::worker_api::{Consumer, Fate, Job, QueueReport, QueueReports, ReportedMessages, Stretch};
 use rookery_shard::{Delivery, QueuedMessage};
 
 use super::dropped::Missed;
@@ -14,7 +14,7 @@ use super::keys::TenantIndex;
 use super::tenants::is_shared;
 use super::{ConnKey, Core, DropReason, Dropped, Effect};
 use crate::mqtt::codec::ReasonCode;
-use crate::mqtt::session::{Debt, Dequeued, Ending, FedTerms, LARGE_BYTES, Message, Reading};
+use crate::mqtt::session::{Dequeued, Ending, FedTerms, LARGE_BYTES, Message, Reading};
 
 /// `None` if the message was not dropped.
 fn reason(fate: Fate) -> Option<DropReason> {
@@ -53,7 +53,8 @@ impl Core {
             FedTerms { is_allowed: acl.may_receive(topic), ids }
         };
         let (time, is_traced) = (self.feeds.time(), self.traces.are_on());
-        let reading = Reading { now, time, reads_retained: client.reads_retained(), is_traced };
+        let reading =
+            Reading { now, time, age: client.settings().queue_age, reads_retained: client.reads_retained(), is_traced };
         let damaged = client.session_mut().take_fed(reading, stretch, terms);
         let pumped = client.session_mut().pump(now, output);
         let delivered = stretch.messages.len() as u64 - damaged;
@@ -73,17 +74,17 @@ impl Core {
     }
 
     /// Messages of shared queues have come.
-    pub(super) fn on_loans(&mut self, now: Moment, loans: &[(Borrower, Loan)], out: &mut Vec<Effect>) {
+    pub(super) fn on_jobs(&mut self, now: Moment, jobs: &[(Consumer, Job)], out: &mut Vec<Effect>) {
         let mut keys = BTreeSet::new();
-        for (Borrower { nonce, number }, loan) in loans {
+        for (Consumer { nonce, number }, job) in jobs {
             // The client may be gone by now.
             let Some(key) = self.clients.by_claim(*nonce) else { continue };
-            if !self.admit_loan(key, *number, loan) {
+            if !self.admit_job(key, *number, job) {
                 self.note_last_refusal(key, NO_MEMORY);
                 self.end(key, NO_MEMORY, out);
                 continue;
             }
-            self.take_loan(now, key, *number, loan);
+            self.take_job(now, key, *number, job);
             keys.insert(key);
         }
         for key in keys {
@@ -106,16 +107,27 @@ impl Core {
         self.after_feeding(key, pumped, out);
     }
 
-    /// Whether the node has memory for a loan, which cannot be put back. Large messages always count in the pool. Small
+    /// Gives back the jobs whose timeout has passed, and ends the connection if missing acknowledgements stop it.
+    pub(super) fn check_deadlines(&mut self, now: Moment, key: ConnKey, out: &mut Vec<Effect>) {
+        let is_read = self.wants_read(key) && now >= self.lenient_until;
+        let Some((client, output)) = self.clients.connected(key) else { return };
+        let checked = client.session_mut().check_deadlines(now, is_read, output);
+        if let Err(why) = checked {
+            self.note_last_refusal(key, why);
+        }
+        self.after_feeding(key, checked, out);
+    }
+
+    /// Whether the node has memory for a job, which cannot be put back. Large messages always count in the pool. Small
     /// and assigned ones count there while their consumer is behind, because nothing else bounds the sum of all credit.
-    fn admit_loan(&mut self, key: ConnKey, number: u32, loan: &Loan) -> bool {
-        let must_pin = (loan.body.len() <= LARGE_BYTES || loan.assignment.is_some()) && self.is_behind(key);
+    fn admit_job(&mut self, key: ConnKey, number: u32, job: &Job) -> bool {
+        let must_pin = (job.body.len() <= LARGE_BYTES || job.assignment.is_some()) && self.is_behind(key);
         let Some(client) = self.clients.active(key) else { return true };
         if !must_pin {
-            return self.room.fits_queued(client.broker(), &loan.body);
+            return self.room.fits_queued(client.broker(), &job.body);
         }
-        let Some(body) = self.room.count(client.broker(), &loan.body) else { return false };
-        client.session_mut().pin_loan(Debt::of(number, loan), body);
+        let Some(body) = self.room.count(client.broker(), &job.body) else { return false };
+        client.session_mut().pin_job(number, job.id, body);
         true
     }
 
@@ -138,9 +150,7 @@ impl Core {
     ) {
         let tenant = self.tenants.of(broker);
         for (why, count) in all.counts.iter().filter_map(|(fate, count)| Some((reason(*fate)?, *count))) {
-            if why != DropReason::Subscriber(Dropped::SessionEnded) {
-                self.count_dropped(tenant, why, count);
-            }
+            self.count_dropped(tenant, why, count);
         }
         let (wants_dropped, mut stored) = (self.tenants[tenant].wants_dropped(), Vec::new());
         self.stats.drops_unreported += if wants_dropped { all.omitted } else { 0 };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use rookery_base::ids::{BrokerId, ClientId, Epoch, GroupId, IngestId, Nonce, WorkerId};
 use rookery_shard::Progress;
 use rookery_shard::worker_api::{
-    BorrowOrder, Borrower, ClaimEvent, ClaimRequest, ClientKey, EventBatch, EventsPublished, FeedEvent, FeedOrder,
+    ClaimEvent, ClaimRequest, ClientKey, Consumer, ConsumerOrder, EventBatch, EventsPublished, FeedEvent, FeedOrder,
     FiringWill, Holder, InterestChange, Kicked, Leave, Need, QueueReport, Reader, Report, Run, SubscriptionChanges,
 };
 use rookery_storage::retained::{Cursor, Page, Pages, Time};
@@ -134,7 +134,7 @@ pub enum Effect {
     /// Pass on an order of the connection `nonce`, which reads its session's queue; answered by [`Input::Feed`].
     Feed { shard: GroupId, nonce: Nonce, reader: Reader, order: FeedOrder },
     /// Pass on an order of a member of a shared subscription; answered by [`Input::Feed`].
-    Borrow { shard: GroupId, borrower: Borrower, order: Box<BorrowOrder> },
+    Consume { shard: GroupId, consumer: Consumer, order: Box<ConsumerOrder> },
     /// Read the messages of these reports from the shard's store; answered by [`Input::Feed`].
     ReadDropped { shard: GroupId, broker: BrokerId, reports: Vec<QueueReport> },
     /// Tell the shard what a connection has done; answered by [`ClaimEvent::Progressed`].

@@ -15,11 +15,11 @@
 //! Four modules own the state: [`clients`], [`tenants`], [`routes`] and [`gates`]. The other modules handle events, such as
 //! [`connect`] and [`publish`], and change the state through the owners' methods.
 
-mod borrow;
 mod buffers;
 mod clients;
 mod connack;
 mod connect;
+mod consume;
 mod credit;
 mod deliver;
 mod dropped;
@@ -287,7 +287,7 @@ impl Core {
             Input::Forwarded { origin, via, runs } => self.on_forwarded(now, origin, via, runs),
             Input::Feed(FeedEvent::Filters { shard, changes, .. }) => self.on_shard_filters(*shard, changes),
             Input::Feed(&FeedEvent::Appended { shard, through }) => self.on_accepted(Holder::Shard(shard), through),
-            Input::Feed(FeedEvent::Loans(loans)) => self.on_loans(now, loans, out),
+            Input::Feed(FeedEvent::Jobs(jobs)) => self.on_jobs(now, jobs, out),
             Input::Feed(FeedEvent::Sync(_)) => {}
             Input::Feed(FeedEvent::Refusals(refusals)) => self.feeds.refuse(refusals.clone()),
             Input::Feed(FeedEvent::Reports { shard, broker, reports, .. }) => {

@@ -15,6 +15,7 @@ pub(super) use self::pipeline::{Obstacle, Origin, Published, STUCK, Source};
 use super::clients::Client;
 use super::dropped::Missed;
 use super::gates::Waiting;
+use super::keys::FOR_TICK;
 use super::read::{Fault, Taken};
 use super::routes::Blocked;
 use super::{Attempt, ConnKey, Core, DropReason};
@@ -92,6 +93,13 @@ impl Core {
         {
             return self.refuse_publish(now, key, &publish, topic, why);
         }
+        // A link keeps its copy, so it can wait instead of overflowing a queue.
+        let (tenant, can_wait) = (client.tenant(), client.session().is_link() && publish.qos != QoS::AtMostOnce);
+        if can_wait && self.has_slow_queue(tenant, topic) {
+            self.clients.block(key, FOR_TICK);
+            return Ok(Taken::NotYet);
+        }
+        let Some(client) = self.clients.active(key) else { return Ok(Taken::Yes) };
         let asks = match &client.settings().hook {
             Some(hook) => hook.selects(topic),
             // The hook was removed, and may yet decide about the client's earlier messages. They must come first.
@@ -100,7 +108,6 @@ impl Core {
         if asks {
             return self.publish_after_hook(now, key, &publish, topic);
         }
-        let tenant = client.tenant();
         let remembered = client.take_matches(self.tenants[tenant].generation(), topic);
         let matches = remembered.unwrap_or_else(|| self.tenants[tenant].matches(topic));
         let settings = client.settings();

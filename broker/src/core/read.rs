@@ -233,7 +233,7 @@ impl Core {
         while result.is_ok()
             && let Some((packet_id, after)) = plain_puback(rest)
         {
-            (result, rest) = (session.on_puback(now, output, packet_id), after);
+            (result, rest) = (session.on_puback(now, output, packet_id, ReasonCode::SUCCESS), after);
         }
         let writes = !output.is_empty();
         self.after_acknowledgements(key, writes);
@@ -253,7 +253,7 @@ impl Core {
         };
         let session = client.session_mut();
         match packet {
-            Packet::Puback(ack) => session.on_puback(now, output, ack.packet_id)?,
+            Packet::Puback(ack) => session.on_puback(now, output, ack.packet_id, ack.reason)?,
             Packet::Pubrec(ack) => session.on_pubrec(now, output, &ack)?,
             Packet::Pubcomp(ack) => session.on_pubcomp(now, output, ack.packet_id)?,
             Packet::Pubrel(ack) => {

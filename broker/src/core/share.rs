@@ -249,7 +249,7 @@ impl Core {
             Holder::Worker(worker) => (Locality::Node, [self.node_name(), worker_name(worker), 0]),
             Holder::Peer(node) => (Locality::Cluster, [mix(node.0) | 1, 0, 0]),
             // None of them has members.
-            Holder::Store | Holder::Shard(_) | Holder::FullQueues(_) | Holder::Fanout(..) => {
+            Holder::Store | Holder::Shard(_) | Holder::FullQueues(_) | Holder::SlowQueues(_) | Holder::Fanout(..) => {
                 (Locality::Cluster, [0; 3])
             }
         };

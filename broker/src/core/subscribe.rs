@@ -14,8 +14,8 @@ use rookery_base::mutants::Mutant;
 use rookery_base::topics::{name_hash, validate_filter};
 use rookery_shard::worker_api::Need;
 
-use super::borrow::borrowers_for;
 use super::clients::{Answer, Client};
+use super::consume::consumers_for;
 use super::gates::{GateId, Waiting};
 use super::keys::{FOR_TURN, TenantIndex};
 use super::read::Fault;
@@ -154,9 +154,9 @@ impl Core {
                 };
                 return Err(Ending::with(uncounted, what));
             }
-            let borrowers = borrowers_for(client.settings(), &wanted.filter);
+            let consumers = consumers_for(client.settings(), &wanted.filter);
             let (is_stored, owner) = (client.durable().is_some(), client.admitted().ownership.owner);
-            let room = self.tenants.check_room(client.tenant(), &wanted.filter, borrowers, is_stored, owner);
+            let room = self.tenants.check_room(client.tenant(), &wanted.filter, consumers, is_stored, owner);
             if let Err((limit, what)) = room {
                 *self.stats.subscriptions_refused.entry(limit).or_default() += 1;
                 return Err(Ending::with(ReasonCode::QUOTA_EXCEEDED, what));
@@ -165,13 +165,14 @@ impl Core {
         let most = match client.settings().queue_for(&wanted.filter) {
             // At QoS 2, a message would be lost with a worker that has no session. A replay may repeat itself anyway.
             Some((_, replay)) if replay.is_some() || client.session_name().is_none() => QoS::AtLeastOnce,
+            Some((queue, _)) if queue.options.handles_failures() => QoS::AtLeastOnce,
             _ => QoS::ExactlyOnce,
         };
         let qos = wanted.qos.min(most).min(client.settings().qos());
         let options = Options { qos, no_local: wanted.no_local, retain_as_published: wanted.retain_as_published, id };
         let filter: Arc<str> = wanted.filter.as_str().into();
         let barrier = self.add_subscription(key, &filter, options, out);
-        self.borrow_for(key, &filter, out);
+        self.consume_for(key, &filter, out);
         Ok((ReasonCode::granted(qos), barrier))
     }
 
@@ -226,7 +227,7 @@ impl Core {
         match replaced.filter(|_| tenant.is_some_and(|tenant| tenant.options(key, filter).is_some())) {
             Some(options) => {
                 self.add_subscription(key, filter, options, out);
-                self.borrow_for(key, filter, out);
+                self.consume_for(key, filter, out);
             }
             None => _ = self.unsubscribe_one(key, filter, out),
         }
@@ -336,7 +337,7 @@ impl Core {
             self.tenants.give_subscriber(client.broker(), counted);
         }
         self.withdraw(key, tenant, filter.clone(), out);
-        self.borrow_for(key, &filter, out);
+        self.consume_for(key, &filter, out);
         ReasonCode::SUCCESS
     }
 

@@ -108,6 +108,9 @@ impl Core {
     pub(super) fn on_reconfigured(&mut self, broker: BrokerId, settings: &Arc<Settings>, out: &mut Vec<Effect>) {
         self.clients.reconfigure(broker, settings);
         self.end_all_keeping_sessions(self.readers_of_changed_queues(broker, settings), out);
+        if settings.queues.is_some() {
+            self.renew_consumers(broker, out);
+        }
         if let Some(tenant) = self.tenants.find(broker) {
             self.tenants[tenant].set_strategy(settings.shared_strategy);
         }

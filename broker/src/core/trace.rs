@@ -147,7 +147,11 @@ impl Core {
             match self.routes.holder(*route) {
                 Holder::Worker(worker) => subscribers.push(format!("clients at worker {worker} of this node")),
                 Holder::Peer(node) => subscribers.push(format!("clients at node {node}")),
-                Holder::Store | Holder::Shard(_) | Holder::FullQueues(_) | Holder::Fanout(..) => {}
+                Holder::Store
+                | Holder::Shard(_)
+                | Holder::FullQueues(_)
+                | Holder::SlowQueues(_)
+                | Holder::Fanout(..) => {}
             }
         }
         if !matches.groups.is_empty() {

@@ -1,4 +1,4 @@
-//! Stands in for the drivers between one worker and one shard. The shard's state machine and its lending are the real
+//! Stands in for the drivers between one worker and one shard. The shard's state machine and its dispatchers are the real
 //! ones. Every command is committed at once, and the messages are stored in a map.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -11,15 +11,15 @@ use rookery_base::clock::{Moment, UnixMillis};
 use rookery_base::consensus::Replicated;
 use rookery_base::ids::{BrokerId, Epoch, Incarnation, LogIndex, Nonce, QueueId, Sequence, WillName, WorkerId};
 use rookery_base::level::Level;
-use rookery_shard::lending::Lendings;
+use rookery_shard::dispatch::Dispatchers;
 use rookery_shard::worker_api::{
     ClaimEvent, ClaimRequest, FeedEvent, FeedOrder, FiringWill, Holder, Home, InterestChange, Keep, Leave, Need,
     QueueReport, QueueReports, ReportedMessages, SavedSession, SessionGrant, Stretch, SubscriptionChanges,
 };
 use rookery_shard::{
-    Append, AppendHead, BrokerFill, ClaimKey, Command, Demand, Effect as ShardEffect, Import, Machine, News, Numbered,
-    Observer, Outcome, Proposal, Queue, QueueLimits, QueueSize, Queued, QueuedFilters, Refusal, ShardState, ShardView,
-    Trim, Will,
+    Append, AppendHead, BackupEntry, BrokerFill, ClaimKey, Command, Cursor, Demand, Effect as ShardEffect, Import,
+    Machine, News, Numbered, Observer, Outcome, Proposal, QueueLimits, QueueSize, Queued, QueuedFilters, Refusal,
+    ShardState, ShardView, StoredMessage, Trim, Will,
 };
 use rookery_storage::messages::{Key, Message, Positions};
 use rookery_storage::retained::Time;
@@ -35,6 +35,8 @@ const LINK: u64 = 1;
 pub struct Shard {
     /// The limits of each queue.
     pub limits: QueueLimits,
+    /// How full the broker's queues are said to be.
+    pub fill: BrokerFill,
     machine: Machine<Leader>,
     index: LogIndex,
     node: Node,
@@ -51,7 +53,7 @@ pub(super) enum Event {
 #[derive(Default)]
 struct Leader {
     messages: BTreeMap<Key, Message>,
-    lendings: Lendings,
+    dispatchers: Dispatchers,
     view: ShardView,
     effects: Vec<ShardEffect>,
     dropped: Vec<(BrokerId, QueueReports)>,
@@ -92,13 +94,13 @@ impl Observer for Leader {
             let body = Bytes::copy_from_slice(body);
             for &(key, tag) in places {
                 self.messages.insert(key, Message { tag, body: body.clone() });
-                self.lendings.touch(key.queue);
+                self.dispatchers.touch(key.queue);
             }
         }
     }
 
     fn changed(&mut self, news: News) {
-        self.lendings.changed(news.shared);
+        self.dispatchers.changed(news.shared);
         self.dropped.extend(news.dropped);
     }
 
@@ -118,6 +120,7 @@ impl Shard {
         let most = QueueSize { messages: settings.queue_messages as u64, bytes: settings.queue_bytes as u64 };
         let mut shard = Self {
             limits: QueueLimits { most, ..QueueLimits::default() },
+            fill: BrokerFill::Room,
             machine: Machine::new(Leader::default(), 7),
             index: LogIndex::default(),
             node: Node { incarnation, ..Node::default() },
@@ -129,6 +132,43 @@ impl Shard {
     /// The replicated state.
     pub fn state(&self) -> &ShardState {
         self.machine.state()
+    }
+
+    /// Commits a command, as the leader's chores or an administrator would.
+    pub fn apply(&mut self, command: &Command) -> Outcome {
+        self.commit(&command.encode())
+    }
+
+    /// The messages in a queue.
+    pub fn messages(&mut self, queue: QueueId) -> Vec<StoredMessage> {
+        let (state, leader) = self.machine.parts();
+        let positions = state.queue(queue).into_iter().flat_map(|it| it.waiting().ranges()).cloned().flatten();
+        let stored = |position| {
+            let Message { tag, body } = leader.messages[&Key { queue, position }].clone();
+            StoredMessage { position, tag, body }
+        };
+        positions.map(stored).collect()
+    }
+
+    /// The shard of a new cluster, restored from a backup of this one. Its worker's node is `incarnation`.
+    pub(super) fn restored(&mut self, incarnation: Incarnation) -> Self {
+        let mut entries = Vec::new();
+        let mut next = Some(Cursor::START);
+        while let Some(from) = next {
+            let part = self.state().copy(from);
+            entries.extend(part.entries);
+            next = part.next;
+        }
+        let mut from = Key::default();
+        while let Some(span) = self.state().next_span(from) {
+            let queue = span.from.queue;
+            entries.push(BackupEntry::Messages { key: span.owner, queue, messages: self.messages(queue) });
+            from = Key { queue, position: u64::MAX };
+        }
+        let mut new = Self { limits: self.limits, fill: self.fill, ..Self::new(incarnation) };
+        let home = Home { incarnation: Incarnation::default(), worker: WorkerId(0) };
+        new.apply(&Command::Restore { home, entries });
+        new
     }
 
     /// Gives `client` a session without subscriptions, from a `state` that 0.1.0 saved `away` before `now`.
@@ -165,7 +205,7 @@ impl Shard {
         let ended = self.node.incarnation;
         self.node = Node { incarnation: ended, ..Node::default() };
         self.node.incarnation.node.0 += 1;
-        self.leader().lendings.end_link(LINK);
+        self.leader().dispatchers.end_link(LINK);
         self.commit(&Command::Expire { incarnation: ended }.encode());
         self.node.incarnation
     }
@@ -174,6 +214,7 @@ impl Shard {
     pub(super) fn tick(&mut self, now: Moment, wall: UnixMillis) {
         let refused = mem::take(&mut self.node.refused_wills);
         self.node.wills.retain(|epoch, _| !refused.contains(epoch));
+        self.leader().dispatchers.tick();
         let timers_set = self.leader().view.timers_set;
         self.commit(
             &Command::TickAfter { by: self.node.incarnation, millis: now.0.as_millis() as u64, timers_set }.encode(),
@@ -184,11 +225,11 @@ impl Shard {
         for (queue, oldest) in state.due_queues(wall) {
             let messages = leader.read(Key { queue, position: oldest.start }, oldest.end - oldest.start);
             let mut trim = Trim::new(queue, oldest.start);
-            trim.look_at(&messages, state.queue(queue).and_then(Queue::keep_s), wall);
+            trim.look_at(&messages, state.lifetime(queue), wall);
             trims.push(trim);
         }
         let mut commands = vec![Command::Trim(trims)];
-        for share in state.shared_queues().keys().filter(|share| !leader.lendings.has_members(share)) {
+        for share in state.shared_queues().keys().filter(|share| !leader.dispatchers.has_members(share)) {
             commands.push(Command::EndShared(share.clone()));
         }
         for command in commands {
@@ -196,7 +237,7 @@ impl Shard {
         }
     }
 
-    /// Takes the orders of readers and borrowers out of `effects`. They need no commit and get no answer.
+    /// Takes the orders of readers and consumers out of `effects`. They need no commit and get no answer.
     pub(super) fn take_orders(&mut self, effects: &mut Vec<Effect>) {
         effects.retain(|effect| {
             match effect {
@@ -209,8 +250,8 @@ impl Shard {
                     self.node.readers.get_mut(nonce).expect("credit for an open feed").credit += i64::from(*more);
                 }
                 Effect::Feed { nonce, order: FeedOrder::Close, .. } => _ = self.node.readers.remove(nonce),
-                Effect::Borrow { borrower, order, .. } => {
-                    self.leader().lendings.on_order((LINK, *borrower), (**order).clone())
+                Effect::Consume { consumer, order, .. } => {
+                    self.leader().dispatchers.on_order((LINK, *consumer), (**order).clone())
                 }
                 _ => return true,
             }
@@ -252,10 +293,11 @@ impl Shard {
     }
 
     /// The next event for the worker. `None` if the shard has nothing more to do.
-    pub(super) fn next_event(&mut self) -> Option<Event> {
+    pub(super) fn next_event(&mut self, wall: UnixMillis) -> Option<Event> {
+        self.leader().dispatchers.set_time(wall);
         if self.node.events.is_empty() {
             self.feed_readers();
-            self.lend();
+            self.dispatch();
         }
         self.node.events.pop_front()
     }
@@ -306,6 +348,7 @@ impl Shard {
             let holder = match demand {
                 Demand::Queue => Holder::Shard(SHARD),
                 Demand::Refuse => Holder::FullQueues(SHARD),
+                Demand::Pace => Holder::SlowQueues(SHARD),
                 Demand::Fanout(queues) => Holder::Fanout(SHARD, queues),
             };
             changes.push(if is_added {
@@ -402,7 +445,7 @@ impl Shard {
         let first = self.node.next_item;
         let end = first + batch.runs.iter().map(|run| u64::from(run.count)).sum::<u64>();
         let head = AppendHead { incarnation: self.node.incarnation, worker: WorkerId(0), first, at, ended: Vec::new() };
-        let command = Append::join(&head, &Vec::from_iter(&batch.runs), |_| (self.limits, BrokerFill::Room));
+        let command = Append::join(&head, &Vec::from_iter(&batch.runs), |_| (self.limits, self.fill));
         // One entry takes only so many items.
         while self.node.next_item < end {
             match self.commit(&command) {
@@ -457,25 +500,31 @@ impl Shard {
         }
     }
 
-    fn lend(&mut self) {
-        while self.leader().lendings.are_due() {
+    fn dispatch(&mut self) {
+        while self.leader().dispatchers.are_due() {
             let (state, leader) = self.machine.parts();
-            let mut loans = Vec::new();
-            for share in leader.lendings.take_due() {
-                if let Some((from, most)) = leader.lendings.look_at(&share, state) {
-                    let messages = leader.read(from, most.messages as u64);
-                    loans.extend(leader.lendings.lend(share, from, messages));
+            let mut jobs = Vec::new();
+            for share in leader.dispatchers.take_due() {
+                if let Some((queue, wanted)) = leader.dispatchers.look_at(&share, state) {
+                    let keys = wanted.ranges().iter().cloned().flatten().map(|position| Key { queue, position });
+                    let messages = keys.map(|key| (key, leader.messages[&key].clone())).collect();
+                    jobs.extend(leader.dispatchers.dispatch(share, state, messages));
                 }
             }
-            assert!(leader.lendings.replays.take_due().is_empty(), "this shard has no named queues to replay");
-            if !loans.is_empty() {
-                let loans = loans.into_iter().map(|((_, borrower), loan)| (borrower, loan)).collect();
-                self.node.events.push_back(Event::Feed(FeedEvent::Loans(loans)));
+            for member in leader.dispatchers.replays.take_due() {
+                if let Some((from, most)) = leader.dispatchers.replays.look_at(member, state) {
+                    let messages = leader.read(from, most.messages as u64);
+                    jobs.extend(leader.dispatchers.replays.dispatch(member, from, messages));
+                }
             }
-            let settlements = leader.lendings.take_settlements(true);
-            if !settlements.is_empty() {
-                self.commit(&Command::Settle(settlements).encode());
-                self.leader().lendings.settled(true);
+            if !jobs.is_empty() {
+                let jobs = jobs.into_iter().map(|((_, consumer), job)| (consumer, job)).collect();
+                self.node.events.push_back(Event::Feed(FeedEvent::Jobs(jobs)));
+            }
+            leader.dispatchers.take_confirmed();
+            if let Some(command) = leader.dispatchers.take_settlements(true) {
+                self.commit(&command.encode());
+                self.leader().dispatchers.settled(true);
             }
         }
     }

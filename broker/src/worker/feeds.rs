@@ -11,7 +11,7 @@ impl Shared {
         match effect {
             Effect::Send { to: Holder::Shard(shard), batch } => feeds.append(worker, shard, batch.seq, batch.runs),
             Effect::Feed { shard, nonce, reader, order } => feeds.order(shard, (worker, nonce), reader, order),
-            Effect::Borrow { shard, borrower, order } => feeds.borrow(shard, worker, borrower, *order),
+            Effect::Consume { shard, consumer, order } => feeds.consume(shard, worker, consumer, *order),
             Effect::ReadDropped { shard, broker, reports } => feeds.read_dropped(worker, (shard, broker), reports),
             other => tracing::error!(?other, "an effect that is not for queues was dropped: please report this"),
         }

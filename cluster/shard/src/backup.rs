@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::command::{decode, encode};
 use super::snapshot::EPOCHS;
-use super::{ClaimKey, Note, NoteId, Outcome, Queued, QueuedMessage, SavedPartition, ShardState};
+use super::{ClaimKey, Note, NoteId, Outcome, PartitionOptions, Queued, QueuedMessage, SavedPartition, ShardState};
 use crate::sessions::durable::Session;
 use crate::worker_api::{Home, Keep, Owner, Subscription};
 
@@ -93,6 +93,13 @@ pub enum BackupEntry {
     },
     /// The note of a session. It comes after the session.
     Note(Note),
+    /// The options of a partition. They come after the partition. Since level 14.
+    Options {
+        /// Its broker and its key.
+        key: ClaimKey,
+        /// The options.
+        options: PartitionOptions,
+    },
 }
 
 /// A message as a queue has it.
@@ -116,6 +123,7 @@ impl BackupEntry {
         | Self::Note(Note { key, .. })
         | Self::Shared { key, .. }
         | Self::Messages { key, .. }
+        | Self::Options { key, .. }
         | Self::Partition { key, .. }) = self;
         key
     }
@@ -272,10 +280,14 @@ impl ShardState {
     fn copy_partitions(&self, after: Option<ClaimKey>) -> Part {
         let from = after.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
         let some = self.queues.partitions.range::<ClaimKey, _>((from, Bound::Unbounded)).take(PARTITIONS);
-        let entry = |(key, partition): (&ClaimKey, _)| {
-            Some(BackupEntry::Partition { key: key.clone(), saved: self.save_partition(key, partition)? })
-        };
-        let entries = Vec::from_iter(some.filter_map(entry));
+        let mut entries = Vec::new();
+        for (key, partition) in some {
+            let Some(saved) = self.save_partition(key, partition) else { continue };
+            entries.push(BackupEntry::Partition { key: key.clone(), saved });
+            if partition.options != PartitionOptions::default() {
+                entries.push(BackupEntry::Options { key: key.clone(), options: partition.options });
+            }
+        }
         Part { next: entries.last().map(|last| Cursor::Partitions(Some(last.key().clone()))), entries }
     }
 
@@ -306,10 +318,15 @@ impl ShardState {
                 BackupEntry::Partition { key, saved } if saved.highest() < EPOCHS / 4 => {
                     self.take_partition(&key, saved)
                 }
+                BackupEntry::Options { key, options } if options.dead_letters.is_none_or(|id| id.0 < EPOCHS) => {
+                    self.last_epoch.0 = options.dead_letters.map_or(0, |id| id.0).max(self.last_epoch.0);
+                    self.set_options(&key, options);
+                }
                 // No cluster reaches this epoch, so the entry is invalid.
                 BackupEntry::Session { .. }
                 | BackupEntry::Will { .. }
                 | BackupEntry::Shared { .. }
+                | BackupEntry::Options { .. }
                 | BackupEntry::Partition { .. } => {}
             }
         }

@@ -6,13 +6,14 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use rookery_base::consensus::UnknownCommand;
-use rookery_base::ids::{BrokerId, ClientId, Epoch, Incarnation, Nonce, Sequence, SessionName};
+use rookery_base::ids::{BrokerId, ClientId, Epoch, Incarnation, Nonce, QueueId, Sequence, SessionName};
 use rookery_base::level::Level;
+use rookery_base::topics::QueueOptions;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    BackupEntry, Bounded, Cursor, Import, NoteCommand, NoteOutcome, Numbered, PartitionTerms, QueueLimits, Settlement,
-    Trim,
+    BackupEntry, Bounded, BrokerTerms, Cursor, FailedJobs, Import, NoteCommand, NoteOutcome, Numbered, PartitionTerms,
+    QueueLimits, Settlement, StoredMessage, Trim,
 };
 use crate::worker_api::{Home, QueueState, SessionGrant, Subscription};
 
@@ -145,6 +146,25 @@ pub enum Command {
     EndPartition(ClaimKey),
     /// Reads or changes notes.
     Note(Box<NoteCommand>),
+    /// As `Settle`, with the jobs that have failed. This and all later commands are since level 14.
+    SettleWithFailures(Vec<Settlement>, Vec<FailedJobs>),
+    /// As `Partition`, for a queue that has options or was updated.
+    PartitionWithOptions {
+        /// The partition.
+        key: ClaimKey,
+        /// Its terms.
+        terms: PartitionTerms,
+        /// The options of its queue.
+        options: QueueOptions,
+        /// The number of that queue's updates. The shard ignores the terms and options of earlier ones.
+        updates: u64,
+    },
+    /// Moves messages of this queue to the dead letters of its partition, or back. Answered by [`Outcome::Moves`].
+    Move(QueueId, Vec<StoredMessage>),
+    /// The limits of a broker that also apply to what already waits.
+    Terms(BrokerId, BrokerTerms),
+    /// The client of a full queue has taken nothing since so many messages had left it. Links stop waiting for it.
+    Stalled(QueueId, u64),
 }
 
 /// What a command did.
@@ -228,6 +248,13 @@ pub enum Outcome {
     },
     /// The answer to a command about notes.
     Note(Box<NoteOutcome>),
+    /// The answer to [`Command::Move`].
+    Moves {
+        /// The number of messages that this command has moved.
+        moved: u64,
+        /// Whether the other queue had no room for the rest.
+        is_full: bool,
+    },
 }
 
 /// What a connection needs to go on with a session whose queue is in the shard.

@@ -11,8 +11,8 @@
 mod backup;
 mod claims;
 mod command;
+pub mod dispatch;
 pub mod footprint;
-pub mod lending;
 mod machine;
 mod migrate;
 mod news;
@@ -44,13 +44,16 @@ pub use outbox::{Outbox, QueueFull, Round, Sending, Ticket};
 pub use queues::append::{
     Addressed, Append, AppendHead, AppendRun, Handshake, Item, Matching, Once, Publish, Receivers,
 };
+pub use queues::attempts::{Attempts, Failure};
+pub use queues::extras::Drops;
 pub use queues::filters::{Demand, FilterChange, QueuedFilters};
-pub use queues::partitions::{NamedPartition, PartitionTerms, SavedPartition};
+pub use queues::partitions::{NamedPartition, PartitionOptions, PartitionTerms, SavedPartition};
 pub use queues::queue::{Progress, Queue, SEND_WINDOW, SERVED_SLACK, Stop};
 pub use queues::queue_limits::{BrokerFill, QueueLimits, QueueSize, WhenFull};
 pub use queues::queued::{Delivery, Queued, QueuedMessage, UNREAD};
-pub use queues::shared::{Assignment, Settlement, SharedQueue};
-pub use queues::trim::Trim;
+pub use queues::shared::{ATTEMPTED_JOBS, Assignment, FailedJobs, Settlement, SharedQueue};
+pub use queues::terms::BrokerTerms;
+pub use queues::trim::{Lifetime, Trim};
 pub use queues::{QueueSpan, QueueUsage};
 pub use sessions::bounds::{Bounded, ShardLimits, Tally};
 pub use snapshot::retention_of;

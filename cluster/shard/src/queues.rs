@@ -1,8 +1,12 @@
 //! All queues of a shard.
 
 pub(crate) mod append;
+pub(crate) mod attempts;
+pub(crate) mod dead_letters;
 pub(crate) mod enqueue;
+pub(crate) mod extras;
 pub(crate) mod filters;
+pub(crate) mod invariants;
 pub(crate) mod once;
 pub(crate) mod partitions;
 pub(crate) mod queue;
@@ -11,6 +15,7 @@ pub(crate) mod queued;
 pub(crate) mod refusing;
 pub(crate) mod shared;
 pub(crate) mod subscribers;
+pub(crate) mod terms;
 pub(crate) mod trim;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,6 +28,7 @@ use rookery_base::small_map::deserialize_tree;
 use rookery_storage::messages::{Key, Retention};
 use serde::{Deserialize, Serialize};
 
+use self::extras::BrokerExtras;
 use self::once::Seen;
 use self::partitions::NamedPartition;
 use self::queue::{Progress, Queue};
@@ -64,7 +70,7 @@ pub(super) struct Queues {
     /// The number of each worker's next item.
     pub(super) streams: BTreeMap<(Incarnation, WorkerId), u64>,
     pub(super) seen: Seen,
-    /// The full queues for which publishes are refused, and the limits that they have reached.
+    /// The full queues for which publishes are refused or links wait, and the limits that they have reached.
     pub(super) refusing: BTreeMap<BrokerId, (QueueLimits, BTreeSet<QueueId>)>,
     /// Whether a backup is being restored. Its sessions keep their IDs, so any queue may be yet to come.
     pub(super) is_restoring: bool,
@@ -80,6 +86,12 @@ pub(super) struct Queues {
     /// When queues may have an expired message. Derived from `by_id`.
     #[serde(skip)]
     pub(super) due: BTreeSet<(UnixMillis, QueueId)>,
+    /// The number of jobs with [attempts](attempts::Attempts) of each broker that has any. Derived from `by_id`.
+    #[serde(skip)]
+    pub(super) attempted: BTreeMap<BrokerId, usize>,
+    /// Stored in [`extras::Tables`].
+    #[serde(skip)]
+    pub(super) brokers: BTreeMap<BrokerId, BrokerExtras>,
     #[serde(skip)]
     pub(super) news: News,
 }
@@ -102,7 +114,16 @@ impl Queues {
     pub(super) fn change<T>(&mut self, id: QueueId, change: impl FnOnce(&mut Queue) -> T) -> Option<T> {
         let queue = self.by_id.get_mut(&id)?;
         let (size, due, next) = (queue.size(), queue.due(), queue.next());
+        let attempted = queue.attempted();
         let result = change(queue);
+        debug_assert!(queue.next() >= next, "a position was used twice");
+        if queue.attempted() != attempted {
+            let count = self.attempted.entry(queue.owner.broker).or_default();
+            *count = *count + queue.attempted() - attempted;
+            if *count == 0 {
+                self.attempted.remove(&queue.owner.broker);
+            }
+        }
         if queue.size() != size {
             let held = self.usage.entry(queue.owner.broker).or_default();
             *held = *held + queue.size() - size;
@@ -195,6 +216,7 @@ impl ShardState {
         if !self.tally(broker).has_queues() {
             self.subscribers.forget(broker);
             self.queues.seen.forget(broker);
+            self.queues.brokers.remove(&broker);
         }
     }
 
@@ -226,10 +248,10 @@ impl ShardState {
     /// Derives what a snapshot lacks of the queues. False if no shard can have made them.
     pub(super) fn derive_queues(&mut self) -> bool {
         let sessions = self.sessions.iter().map(|(key, session)| (QueueId::from(session.id), key));
-        let Queues { by_id, shared, partitions, streams, usage, due, .. } = &mut self.queues;
-        let logs = partitions.iter().filter_map(|(key, it)| Some((it.log?, key)));
+        let Queues { by_id, shared, partitions, streams, usage, due, attempted, .. } = &mut self.queues;
+        let further = partitions.iter().flat_map(|(key, it)| it.further_queues().map(move |id| (id, key)));
         let owners: BTreeMap<QueueId, &ClaimKey> =
-            sessions.chain(shared.iter().map(|(key, it)| (it.id, key))).chain(logs).collect();
+            sessions.chain(shared.iter().map(|(key, it)| (it.id, key))).chain(further).collect();
         for (id, queue) in by_id {
             let Some(owner) = owners.get(id).filter(|_| queue.is_sound()) else { return false };
             queue.owner = (*owner).clone();
@@ -238,6 +260,9 @@ impl ShardState {
                 *held = *held + queue.size();
             }
             due.extend(queue.due().map(|at| (at, *id)));
+            if queue.attempted() > 0 {
+                *attempted.entry(owner.broker).or_default() += queue.attempted();
+            }
         }
         streams.values().all(|next| *next < u64::MAX / 2)
     }

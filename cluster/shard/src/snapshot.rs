@@ -20,10 +20,11 @@ use super::{ClaimKey, Claimant, ShardState};
 use crate::claims::events::Events;
 use crate::claims::owners::Owners;
 use crate::claims::wills::DueWill;
+use crate::queues::extras::Tables;
 use crate::sessions::durable::{Attached, Sessions};
 use crate::sessions::restrictions::Restrictions;
 
-/// The fields of version 9, and [`Restrictions`]. A shard writes this version only while a session has one.
+/// The fields of version 9, [`Restrictions`] and [`Tables`]. A shard writes this version only while one of these has an entry.
 const WITH_RESTRICTIONS: u8 = 10;
 /// The fields of version 8, and the notes. A shard writes this version only while it has a note.
 const WITH_NOTES: u8 = 9;
@@ -107,13 +108,15 @@ impl ShardState {
             timers_set: self.timers_set,
             level: self.level,
         };
-        if !self.notes.all().is_empty() || !self.restrictions.is_empty() {
+        let tables = self.queues.tables();
+        let fits_released = self.restrictions.is_empty() && tables == Tables::default();
+        if !self.notes.all().is_empty() || !fits_released {
             let (owners, notes) = (self.owners().unwrap_or_default(), self.notes.all());
             let fields = (self.retention(), &stored, &self.events, &self.queues, owners, notes);
-            if self.restrictions.is_empty() {
+            if fits_released {
                 return encode(WITH_NOTES, &fields);
             }
-            return encode(WITH_RESTRICTIONS, &(fields, &self.restrictions));
+            return encode(WITH_RESTRICTIONS, &(fields, &self.restrictions, tables));
         }
         if let Some(owners) = self.owners() {
             return encode(WITH_OWNERS, &(self.retention(), &stored, &self.events, &self.queues, owners));
@@ -143,8 +146,9 @@ impl ShardState {
         let mut restrictions = Restrictions::default();
         let (stored, events): (Stored<'_>, Events) = match bytes.first() {
             Some(&WITH_RESTRICTIONS) => {
-                let all: (Retention, _, _, _, _, _, _) = decode(WITH_RESTRICTIONS, bytes, WHAT)?;
+                let all: (Retention, _, _, _, _, _, _, _) = decode(WITH_RESTRICTIONS, bytes, WHAT)?;
                 (queues, owners, notes, restrictions) = (all.3, all.4, all.5, all.6);
+                queues.take_tables(all.7);
                 (all.1, all.2)
             }
             Some(&WITH_NOTES) => {

@@ -270,11 +270,14 @@ impl ShardState {
             Command::Restore { home, entries } => self.restore_entries(home, entries, queued),
             Command::EventsPublished { broker, through } => self.events.published(broker, through),
             Command::Trim(trims) => self.trim(trims),
-            Command::Settle(settlements) => {
-                settlements.into_iter().for_each(|settlement| self.settle(settlement));
-                self.queues.note_command();
-                Outcome::Done
+            Command::Settle(settlements) => self.settle_all(settlements, Vec::new(), queued),
+            Command::SettleWithFailures(settlements, failed) => self.settle_all(settlements, failed, queued),
+            Command::PartitionWithOptions { key, terms, options, updates } => {
+                self.update_partition(&key, terms, (options, updates))
             }
+            Command::Move(from, messages) => self.move_messages(from, &messages, queued),
+            Command::Terms(broker, terms) => self.set_terms(broker, terms),
+            Command::Stalled(queue, finished) => self.stall(queue, finished),
             Command::EndShared(key) => self.end_shared_if_unused(&key),
             Command::SessionsEnded(ended) => self.end_awaited(&ended),
             Command::QueueLimits(broker, limits) => self.change_limits(broker, limits),
@@ -307,6 +310,11 @@ impl ShardState {
             queue_commands: self.queues.commands,
             wants_ticks: !self.buckets.is_empty() || self.sweep.is_some(),
         }
+    }
+
+    /// The cluster's level, as far as the shard was told.
+    pub fn level(&self) -> Level {
+        self.level
     }
 
     /// The claim on a client, unless its holder's incarnation has ended.

@@ -7,7 +7,7 @@ mod events;
 mod feeds;
 mod interest;
 mod interest_table;
-mod loans;
+mod jobs;
 mod partitions;
 mod queue_reports;
 mod refusals;
@@ -33,7 +33,7 @@ pub use self::events::{ClientEvent, EventBatch, EventsPublished, Happened, Repor
 pub use self::feeds::{FeedEvent, FeedOrder, FeedPort, OpenPublishes, QueueState, Reader, Refusals, Sharding, Stretch};
 pub use self::interest::{Holder, InterestChange, Need};
 pub use self::interest_table::InterestTable;
-pub use self::loans::{BorrowOrder, BorrowTerms, Borrower, Lent, Loan, LoanCredit, Membership};
+pub use self::jobs::{Consumer, ConsumerOrder, ConsumerTerms, Job, JobCredit, JobId, JobTerms, Membership};
 pub use self::partitions::SeenPartition;
 pub use self::queue_reports::{Fate, QueueReport, QueueReports, ReportedMessages};
 pub use self::refusals::{REFUSALS_PER_ANSWER, RefusalsWanted, SeenRefusal};

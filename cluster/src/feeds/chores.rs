@@ -2,17 +2,20 @@
 //! are, removes expired messages, and asks other shards which sessions have ended.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU32;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use rookery_base::blocking::spawn_blocking;
 use rookery_base::clock::{Moment, UnixMillis};
 use rookery_base::consensus::BoxFuture;
-use rookery_base::ids::{GroupId, QueueId, SessionId, SessionName};
-use rookery_shard::{ClaimKey, Command, Queue, Trim};
+use rookery_base::ids::{BrokerId, GroupId, LogIndex, QueueId, SessionId, SessionName};
+use rookery_base::level::Level;
+use rookery_shard::{BrokerTerms, ClaimKey, Command, Lifetime, Trim};
 use rookery_storage::messages::{Amount, Key, MessageStore};
 use tokio::time::sleep;
 
@@ -32,6 +35,9 @@ const TRIMMED: Amount = Amount { messages: 32_768, bytes: 16 << 20 };
 /// How long a queue waits whose oldest message cannot be read. The store copies it from another replica meanwhile.
 const UNREADABLE_MILLIS: u64 = 10_000;
 
+/// How long links wait for a full queue from which no message leaves.
+const STALLED_AFTER: Duration = Duration::from_secs(30);
+
 /// What is kept of a shard between two rounds.
 #[derive(Default)]
 struct Memory {
@@ -39,6 +45,10 @@ struct Memory {
     /// The shared queues that had no members with sessions at the last sweep.
     unused: BTreeSet<ClaimKey>,
     agreed: named::Agreed,
+    /// The index of the metadata and the full brokers when the shard last had the right terms for all brokers.
+    terms_as_of: Option<(LogIndex, BTreeSet<BrokerId>)>,
+    /// The queues for which links wait: how many messages had left each, and since when.
+    paced: BTreeMap<QueueId, (u64, Moment)>,
 }
 
 enum Done {
@@ -85,8 +95,9 @@ pub(super) async fn run(feeds: Feeds) {
                 }
                 for (shard, replica) in replicas.into_iter().filter(|(shard, _)| config.consensus.status(*shard).leads) {
                     replica.source.set_usage(config.clock.now(), replica.read(|state| state.queue_usage().clone()));
-                    replica.source.lend(|lendings| lendings.retry_stalled());
-                    let work = |memory| lead(config.clone(), shard, replica, memory).boxed();
+                    replica.source.dispatch(|dispatchers| dispatchers.tick());
+                    let full = feeds.0.pressure.lock().full_brokers();
+                    let work = |memory| lead(config.clone(), shard, replica, full, memory).boxed();
                     running.extend(idle.remove(&shard).map(work));
                 }
                 let now = config.clock.now();
@@ -113,22 +124,79 @@ fn log_disk(fill: DiskFill) {
 }
 
 /// Whatever fails is tried again in a later round.
-async fn lead(config: Arc<FeedsConfig>, shard: GroupId, replica: Replica, mut memory: Memory) -> Done {
+async fn lead(
+    config: Arc<FeedsConfig>,
+    shard: GroupId,
+    replica: Replica,
+    full: BTreeSet<BrokerId>,
+    mut memory: Memory,
+) -> Done {
     for (broker, reached) in replica.read(|state| Vec::from_iter(state.refusing_brokers())) {
         let limits = config.host.limits(broker).each;
         if limits != reached {
             config.propose(shard, &Command::QueueLimits(broker, limits)).await;
         }
     }
+    if replica.read(|state| state.level()) >= Level::WORK_QUEUES {
+        follow_terms(&config, shard, &replica, full, &mut memory).await;
+        find_stalled(&config, shard, &replica, &mut memory).await;
+    }
     trim(&config, shard, &replica).await;
     named::find_oldest(&replica).await;
     if config.clock.now() >= memory.next_sweep {
         memory.next_sweep = config.clock.now() + SWEEP_EVERY;
+        // The shard may have got queues of further brokers, or had another leader meanwhile.
+        memory.terms_as_of = None;
         named::follow_metadata(&config, shard, &replica, &mut memory.agreed).await;
         end_sessions(&config, shard, &replica).await;
         memory.unused = sweep_shared(&config, shard, &replica, &memory.unused).await;
     }
     Done::Shard(shard, memory)
+}
+
+/// Tells the shard the limits that also apply to what already waits. `full` are the brokers whose queues are full.
+async fn follow_terms(
+    config: &FeedsConfig,
+    shard: GroupId,
+    replica: &Replica,
+    full: BTreeSet<BrokerId>,
+    memory: &mut Memory,
+) {
+    let as_of = (config.meta.applied(), full);
+    if memory.terms_as_of.as_ref() == Some(&as_of) {
+        return;
+    }
+    let known = replica.read(|state| Vec::from_iter(state.brokers_with_queues().map(|it| (it, state.terms(it)))));
+    let mut commands = Vec::new();
+    for (broker, known) in known {
+        let limits = config.host.limits(broker);
+        let terms = BrokerTerms {
+            age: NonZeroU32::new(limits.each.age),
+            session_expiry: limits.session_expiry,
+            is_full: as_of.1.contains(&broker),
+        };
+        commands.extend((terms != known).then_some(Command::Terms(broker, terms)));
+    }
+    for some in commands.chunks(64) {
+        if join_all(some.iter().map(|command| config.propose(shard, command))).await.contains(&false) {
+            return;
+        }
+    }
+    memory.terms_as_of = Some(as_of);
+}
+
+/// Lets links go on whose messages wait for a client that has stopped reading.
+async fn find_stalled(config: &FeedsConfig, shard: GroupId, replica: &Replica, memory: &mut Memory) {
+    let (now, before) = (config.clock.now(), std::mem::take(&mut memory.paced));
+    let mut stalled = Vec::new();
+    for (queue, finished) in replica.read(|state| Vec::from_iter(state.paced_queues())) {
+        let since = before.get(&queue).filter(|(earlier, _)| *earlier == finished).map_or(now, |(_, since)| *since);
+        memory.paced.insert(queue, (finished, since));
+        stalled.extend((now.since(since) >= STALLED_AFTER).then_some(Command::Stalled(queue, finished)));
+    }
+    for some in stalled.chunks(64) {
+        join_all(some.iter().map(|command| config.propose(shard, command))).await;
+    }
 }
 
 async fn trim(config: &FeedsConfig, shard: GroupId, replica: &Replica) {
@@ -137,7 +205,7 @@ async fn trim(config: &FeedsConfig, shard: GroupId, replica: &Replica) {
     loop {
         let due = replica.read(|state| {
             let due = state.due_queues(now).take(TRIMMED_QUEUES);
-            Vec::from_iter(due.map(|(id, oldest)| (id, oldest, state.queue(id).and_then(Queue::keep_s))))
+            Vec::from_iter(due.map(|(id, oldest)| (id, oldest, state.lifetime(id))))
         });
         if due.is_empty() || due == last {
             return;
@@ -152,9 +220,9 @@ async fn trim(config: &FeedsConfig, shard: GroupId, replica: &Replica) {
 }
 
 /// Blocks.
-fn find_expired(store: &MessageStore, due: Vec<(QueueId, Range<u64>, Option<u32>)>, now: UnixMillis) -> Vec<Trim> {
+fn find_expired(store: &MessageStore, due: Vec<(QueueId, Range<u64>, Lifetime)>, now: UnixMillis) -> Vec<Trim> {
     let (mut trims, mut messages, mut bytes) = (Vec::new(), 0, 0);
-    for (queue, oldest, keep_s) in due {
+    for (queue, oldest, lifetime) in due {
         let is_enough = |messages, bytes| messages >= TRIMMED.messages || bytes >= TRIMMED.bytes;
         if is_enough(messages, bytes) {
             break;
@@ -167,7 +235,7 @@ fn find_expired(store: &MessageStore, due: Vec<(QueueId, Range<u64>, Option<u32>
                 Ok(read) => {
                     (messages, bytes) =
                         (messages + read.len(), bytes + read.iter().map(|it| it.body.len()).sum::<usize>());
-                    trim.look_at(&read, keep_s, now);
+                    trim.look_at(&read, lifetime, now);
                 }
                 Err(_) => trim.put_off(UnixMillis(now.0 + UNREADABLE_MILLIS)),
             }
@@ -206,20 +274,20 @@ async fn sweep_shared(
     replica.read(|state| {
         for (share, shared) in state.shared_queues() {
             let Some(queue) = state.queue(shared.id) else { continue };
-            let has_borrowers = replica.source.lend(|lendings| lendings.has_members(share));
-            if queue.is_served() && !has_borrowers {
-                // Its members have left while an earlier leader lent to them.
-                replica.source.lend(|lendings| _ = lendings.watch(share.clone()));
+            let has_consumers = replica.source.dispatch(|dispatchers| dispatchers.has_members(share));
+            if queue.is_served() && !has_consumers {
+                // Its members have left while an earlier leader dispatched to them.
+                replica.source.dispatch(|dispatchers| dispatchers.watch(share.clone()));
             }
             if shared.members.is_empty() && !state.partitions().contains_key(share) {
-                let is_over = unused.contains(share) && (!has_borrowers || queue.size().messages == 0);
+                let is_over = unused.contains(share) && (!has_consumers || queue.size().messages == 0);
                 ended.extend(is_over.then(|| Command::EndShared(share.clone())));
                 unused_now.insert(share.clone());
             }
         }
     });
     for commands in ended.chunks(64) {
-        futures_util::future::join_all(commands.iter().map(|command| config.propose(shard, command))).await;
+        join_all(commands.iter().map(|command| config.propose(shard, command))).await;
     }
     unused_now
 }

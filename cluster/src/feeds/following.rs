@@ -3,13 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use rookery_base::ids::{GroupId, Incarnation, Nonce, WorkerId};
-use rookery_base::topics::ReplayFrom;
-use rookery_shard::worker_api::{
-    BorrowOrder, BorrowTerms, Borrower, FeedOrder, Holder, InterestChange, Lent, Loan, LoanCredit, Need, Reader,
-    Stretch,
-};
+use rookery_shard::worker_api::{Consumer, ConsumerOrder, FeedOrder, Holder, InterestChange, Need, Reader, Stretch};
 use rookery_shard::{Demand, FilterChange};
 
+use super::consumers::Consumers;
 use super::pressure::DiskFill;
 use super::wire::{Cursor, FRAME_BYTES, Request};
 
@@ -21,7 +18,7 @@ pub(super) struct Following {
     readers: BTreeMap<Reader, ((WorkerId, Nonce), Cursor)>,
     /// Readers that have put messages back. What the leader sent before it heard of that is ignored.
     rewound: BTreeSet<Reader>,
-    borrowers: BTreeMap<Borrower, Borrowing>,
+    pub(super) consumers: Consumers,
     link: Option<Linked>,
     disk: DiskFill,
     /// The holders of the filters that workers have got from any link.
@@ -35,15 +32,6 @@ pub(super) struct Following {
     /// The highest version that a SUBACK waits for, and the highest one that all live nodes have.
     awaited: Option<u64>,
     everywhere: Option<u64>,
-}
-
-#[derive(Debug)]
-struct Borrowing {
-    worker: WorkerId,
-    terms: BorrowTerms,
-    credit: LoanCredit,
-    /// What it has finished while there was no link. Its credit bounds that.
-    finished: Vec<Lent>,
 }
 
 #[derive(Debug, Default)]
@@ -68,14 +56,12 @@ impl Following {
         let open = |(reader, (_, Cursor { wants, credit })): (&Reader, &(_, Cursor))| {
             Request::Feed(*reader, FeedOrder::Open { wants: wants.clone(), credit: *credit })
         };
-        let about_filters = self.seen.map(Request::Seen).into_iter().chain([Request::Filters(self.received)]);
-        let mut requests: VecDeque<_> = about_filters.chain(self.readers.iter().map(open)).collect();
+        let mut requests = VecDeque::from_iter(self.seen.map(Request::Seen));
+        requests.extend(self.consumers.begin_link());
+        // This also tells the leader that it knows all consumers of this node.
+        requests.push_back(Request::Filters(self.received));
+        requests.extend(self.readers.iter().map(open));
         requests.extend((self.disk != DiskFill::Room).then_some(Request::Disk(self.disk)));
-        for (borrower, Borrowing { terms, credit, finished, .. }) in &mut self.borrowers {
-            let open = BorrowOrder::Open { terms: terms.clone(), credit: *credit };
-            let finish = BorrowOrder::Finish { finished: std::mem::take(finished), credit: LoanCredit::default() };
-            requests.extend([open, finish].map(|order| Request::Borrow(*borrower, order)));
-        }
         self.link = Some(Linked { requests, is_urgent: true, ..Linked::default() });
     }
 
@@ -127,37 +113,10 @@ impl Following {
         self.request(Request::Feed(reader, order));
     }
 
-    pub(super) fn borrow(&mut self, worker: WorkerId, borrower: Borrower, order: BorrowOrder) {
-        match &order {
-            BorrowOrder::Open { terms, credit } => {
-                self.borrowers.insert(
-                    borrower,
-                    Borrowing { worker, terms: terms.clone(), credit: *credit, finished: Vec::new() },
-                );
-            }
-            BorrowOrder::Finish { finished, credit } => {
-                let Some(borrowing) = self.borrowers.get_mut(&borrower) else { return };
-                borrowing.credit.give(*credit);
-                borrowing.finished.extend(finished.iter().filter(|_| self.link.is_none()));
-            }
-            BorrowOrder::Close { .. } => _ = self.borrowers.remove(&borrower),
+    pub(super) fn consume(&mut self, worker: WorkerId, consumer: Consumer, order: ConsumerOrder) {
+        if let Some(order) = self.consumers.on_order((worker, consumer), order, self.link.is_some()) {
+            self.request(Request::Consume(consumer, order));
         }
-        self.request(Request::Borrow(borrower, order));
-    }
-
-    /// Sorts loans by the workers of their borrowers. Those of closed borrowers are left out.
-    pub(super) fn on_loans(&mut self, loans: Vec<(Borrower, Loan)>) -> BTreeMap<WorkerId, Vec<(Borrower, Loan)>> {
-        let mut by_worker = BTreeMap::<_, Vec<_>>::new();
-        for (borrower, loan) in loans {
-            if let Some(borrowing) = self.borrowers.get_mut(&borrower) {
-                borrowing.credit.take(LoanCredit::of(&loan.body));
-                if let Some(from) = &mut borrowing.terms.replay {
-                    *from = ReplayFrom::Position(loan.lent.position + 1);
-                }
-                by_worker.entry(borrowing.worker).or_default().push((borrower, loan));
-            }
-        }
-        by_worker
     }
 
     pub(super) fn set_disk_fill(&mut self, fill: DiskFill) {
@@ -204,6 +163,7 @@ impl Following {
             let holder = match demand {
                 Demand::Queue => Holder::Shard(shard),
                 Demand::Refuse => Holder::FullQueues(shard),
+                Demand::Pace => Holder::SlowQueues(shard),
                 Demand::Fanout(queues) => Holder::Fanout(shard, queues),
             };
             link.holders.insert(holder);

@@ -8,7 +8,7 @@ use futures_util::stream::{self, BoxStream, StreamExt};
 use parking_lot::Mutex;
 use rookery_base::backoff::Backoff;
 use rookery_base::ids::{GroupId, NodeId, Nonce, WorkerId};
-use rookery_shard::worker_api::{BorrowOrder, Borrower, ClusterEvent, FeedEvent, FeedOrder, Reader, Receipt};
+use rookery_shard::worker_api::{ClusterEvent, Consumer, ConsumerOrder, FeedEvent, FeedOrder, Job, Reader, Receipt};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
@@ -59,8 +59,8 @@ impl Link {
         self.change(|following| following.order(to, reader, order));
     }
 
-    pub(super) fn borrow(&self, worker: WorkerId, borrower: Borrower, order: BorrowOrder) {
-        self.change(|following| following.borrow(worker, borrower, order));
+    pub(super) fn consume(&self, worker: WorkerId, consumer: Consumer, order: ConsumerOrder) {
+        self.change(|following| following.consume(worker, consumer, order));
     }
 
     pub(super) fn set_disk_fill(&self, fill: DiskFill) {
@@ -169,6 +169,11 @@ impl Link {
         std::mem::take(&mut state.requested).notify_one();
     }
 
+    fn pass_jobs(&self, jobs: impl Iterator<Item = (Consumer, Job)>) {
+        let by_worker = self.state.lock().following.consumers.on_jobs(jobs);
+        by_worker.into_iter().for_each(|(worker, its)| self.config.post(worker, FeedEvent::Jobs(its)));
+    }
+
     fn take(self: &Arc<Self>, reply: Reply) -> Result<(), OutOfOrder> {
         let (shard, config) = (self.shard, &*self.config);
         match reply {
@@ -191,10 +196,11 @@ impl Link {
                 let asleep = config.filters.apply(changes, count, config.workers.clone(), event);
                 asleep.iter().for_each(|_| receipt.done());
             }
-            Reply::Loans(loans) => {
-                let by_worker = self.state.lock().following.on_loans(loans);
-                by_worker.into_iter().for_each(|(worker, its)| config.post(worker, FeedEvent::Loans(its)));
+            Reply::Jobs(jobs) => self.pass_jobs(jobs.into_iter()),
+            Reply::JobsWithTerms(jobs) => {
+                self.pass_jobs(jobs.into_iter().map(|(to, job, terms)| (to, Job { terms: Some(terms), ..job })));
             }
+            Reply::Confirmed(jobs) => self.state.lock().following.consumers.on_confirmed(jobs),
             Reply::Disk(fill) => {
                 config.weigh_retained(&self.pressure, fill);
                 config.press(&self.pressure, |it| it.on_disk(shard, fill));

@@ -2,16 +2,17 @@
 //!
 //! **Publishes** go to shards as Raft commands, see `appends`. For everything that comes back, a node has one *link* to
 //! the leader of each shard. The link brings the shard's **filters**, and the **messages** of the sessions that are
-//! connected here. `following` is the node's end of a link, and `source` the leader's. The leader's `lender` hands out
-//! the messages of shared queues, and its `chores` remove what has expired.
+//! connected here. `following` is the node's end of a link, and `source` the leader's. The leader's `dispatch` hands out
+//! the jobs of shared queues, and its `chores` remove what has expired.
 
 mod appender;
 mod appends;
 mod chores;
+mod consumers;
+mod dispatch;
 mod following;
 mod inspect;
 mod journal;
-mod lender;
 mod link;
 mod named;
 mod pressure;
@@ -30,11 +31,12 @@ use parking_lot::Mutex;
 use rookery_base::clock::{SharedClock, UnixMillis};
 use rookery_base::consensus::{BoxFuture, SharedConsensus};
 use rookery_base::ids::{BrokerId, GroupId, Incarnation, LogIndex, Nonce, SessionId, WorkerId};
+use rookery_base::level::Level;
 use rookery_base::limits::SUBACK_BARRIER;
 use rookery_base::topics::NamedQueue;
 use rookery_net::SharedPeers;
 use rookery_shard::worker_api::{
-    BorrowOrder, Borrower, ClusterEvent, FeedEvent, FeedOrder, FeedPort, QueueReport, Reader, Run, Sharding,
+    ClusterEvent, Consumer, ConsumerOrder, FeedEvent, FeedOrder, FeedPort, QueueReport, Reader, Run, Sharding,
     SharedWorkerPort,
 };
 use rookery_shard::{Command, QueueSize};
@@ -162,7 +164,7 @@ impl Feeds {
         let (Inner { config, appender, links, pressure, .. }, mut tasks) = (&*self.0, JoinSet::new());
         tasks.spawn(appender.clone().run());
         tasks.spawn(chores::run(self.clone()));
-        config.shards.iter().for_each(|shard| _ = tasks.spawn(lender::run(config.clone(), *shard)));
+        config.shards.iter().for_each(|shard| _ = tasks.spawn(dispatch::run(config.clone(), *shard)));
         known_to_all.await;
         links.values().for_each(|link| _ = tasks.spawn(link.clone().run()));
         loop {
@@ -226,9 +228,9 @@ impl FeedPort for Feeds {
         }
     }
 
-    fn borrow(&self, shard: GroupId, worker: WorkerId, borrower: Borrower, order: BorrowOrder) {
+    fn consume(&self, shard: GroupId, worker: WorkerId, consumer: Consumer, order: ConsumerOrder) {
         if let Some(link) = self.0.links.get(&shard) {
-            link.borrow(worker, borrower, order);
+            link.consume(worker, consumer, order);
         }
     }
 
@@ -248,6 +250,10 @@ impl Sharding for Feeds {
 
     fn time(&self) -> Option<UnixMillis> {
         self.0.config.host.time()
+    }
+
+    fn level(&self) -> Level {
+        self.0.config.meta.level()
     }
 }
 

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use rookery_base::ids::{BrokerId, GroupId, LogIndex};
 use rookery_base::topics::{NamedQueue, Partition};
 use rookery_shard::worker_api::SeenPartition;
-use rookery_shard::{ClaimKey, Command, Outcome, PartitionTerms, QueuedMessage, ShardState};
+use rookery_shard::{ClaimKey, Command, Outcome, QueuedMessage, ShardState};
 use rookery_storage::messages::{Amount, Key};
 
 use super::replica::Replica;
@@ -26,10 +26,10 @@ impl Feeds {
     /// Gives the shards a queue that the metadata has at the index `as_of`. True once all partitions are as it says, and
     /// all live nodes send them their messages.
     pub async fn set_queue(&self, queue: &NamedQueue, as_of: LogIndex) -> bool {
-        let (config, terms) = (&self.0.config, PartitionTerms::of(queue, as_of));
+        let config = &self.0.config;
         let set = async |key: ClaimKey| {
             let shard = config.meta.group_of(key.broker, &key.client);
-            let applied = config.consensus.propose(shard, Command::Partition(key, terms).encode()).await;
+            let applied = config.consensus.propose(shard, Command::for_partition(key, queue, as_of).encode()).await;
             match applied.map(|applied| Outcome::decode(&applied.outcome)) {
                 Ok(Ok(Outcome::Subscribed { version })) => self.await_filters(shard, version).await,
                 _ => false,
@@ -61,7 +61,7 @@ pub(super) fn see(config: &FeedsConfig, replica: &Replica, broker: Option<Broker
         let (_, replayed) = state.replayed(key)?;
         let kept = replayed.keep_s().map(|_| replayed.size()).unwrap_or_default();
         let ((workers, lag), replays) =
-            replica.source.lend(|it| (it.load(key, queue), Vec::from_iter(it.replays.positions(key))));
+            replica.source.dispatch(|it| (it.load(key, queue), Vec::from_iter(it.replays.positions(key))));
         let behind = replays.iter().min().into_iter().flat_map(|slowest| replayed.waiting().within(*slowest..u64::MAX));
         let oldest = replica.source.oldest.lock().get(key).map(|(_, at)| *at).filter(|_| queue.size().messages > 0);
         Some(SeenPartition {
@@ -112,7 +112,7 @@ pub(super) async fn find_oldest(replica: &Replica) {
 /// What a shard and the metadata were like when they last agreed.
 pub(super) type Agreed = Option<(LogIndex, Vec<ClaimKey>)>;
 
-/// Adds, purges and removes the partitions of a shard that differ from the metadata.
+/// Adds, updates, purges and removes the partitions of a shard that differ from the metadata.
 pub(super) async fn follow_metadata(config: &FeedsConfig, shard: GroupId, replica: &Replica, agreed: &mut Agreed) {
     let mut known = replica.read(|state| state.partitions().clone());
     if agreed.as_ref().is_some_and(|(index, keys)| *index == config.meta.applied() && keys.iter().eq(known.keys())) {
@@ -122,8 +122,8 @@ pub(super) async fn follow_metadata(config: &FeedsConfig, shard: GroupId, replic
         (config.host.named_queues(), known.keys().cloned().collect(), Vec::new());
     for queue in queues.iter().flat_map(|of_broker| of_broker.iter()) {
         for key in keys_of(queue).filter(|key| config.meta.group_of(key.broker, &key.client) == shard) {
-            if known.remove(&key).is_none_or(|partition| partition.terms.purges < queue.purges) {
-                commands.push(Command::Partition(key, PartitionTerms::of(queue, as_of)));
+            if known.remove(&key).is_none_or(|partition| partition.is_behind(queue)) {
+                commands.push(Command::for_partition(key, queue, as_of));
             }
         }
     }

@@ -18,6 +18,8 @@ pub struct BrokerQueueLimits {
     pub each: QueueLimits,
     /// All of them together, in all shards.
     pub total: QueueSize,
+    /// How long a session may be offline, seconds. `None` if the broker is unknown.
+    pub session_expiry: Option<u32>,
 }
 
 /// How full a disk is. That decides which brokers may still queue or retain messages on it.
@@ -60,6 +62,11 @@ impl Pressure {
         self.fills.get(&broker).copied().unwrap_or_default()
     }
 
+    /// The brokers whose queues have reached their total limit.
+    pub(super) fn full_brokers(&self) -> BTreeSet<BrokerId> {
+        self.fills.keys().copied().collect()
+    }
+
     /// Takes a shard's [`Reply::Usage`](super::wire::Reply::Usage).
     pub(super) fn on_usage(
         &mut self,
@@ -89,7 +96,7 @@ impl Pressure {
         Vec::from_iter(self.usage.keys().copied()).into_iter().for_each(|broker| self.compare(broker, limits(broker)));
     }
 
-    fn compare(&mut self, broker: BrokerId, BrokerQueueLimits { each, total }: BrokerQueueLimits) {
+    fn compare(&mut self, broker: BrokerId, BrokerQueueLimits { each, total, .. }: BrokerQueueLimits) {
         let fill = self.held(broker).map(|held| BrokerFill::of(held, total)).filter(|fill| *fill != BrokerFill::Room);
         self.fills.remove(&broker);
         self.fills.extend(fill.map(|fill| (broker, fill)));

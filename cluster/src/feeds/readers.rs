@@ -1,13 +1,14 @@
 //! PURE. The leader's end of the links of one shard: who reads which queue, and who has which version of the filters.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 
 use imbl::ordmap::DiffItem;
 use rookery_base::ids::{Epoch, Incarnation, QueueId};
-use rookery_shard::lending::{Lendings, LinkId};
-use rookery_shard::worker_api::{Borrower, FeedOrder, Loan, Reader, Stretch};
+use rookery_shard::dispatch::{Dispatchers, LinkId};
+use rookery_shard::worker_api::{Consumer, FeedOrder, Job, Reader, Stretch};
 use rookery_shard::{FilterChange, QueueSize, QueueUsage, QueuedFilters};
-use rookery_storage::messages::{Amount, Key};
+use rookery_storage::messages::{Amount, Key, Positions};
 
 use super::journal::Journal;
 use super::pressure::DiskFill;
@@ -26,7 +27,9 @@ pub(super) struct Readers {
     /// `None` until this node has led the shard for a moment.
     usage: Option<QueueUsage>,
     by_queue: BTreeMap<QueueId, Reading>,
-    pub(super) lendings: Lendings,
+    pub(super) dispatchers: Dispatchers,
+    /// Whether the nodes have told this leader which jobs their consumers have, or it has stopped waiting for them.
+    pub(super) knows_consumers: bool,
     links: BTreeMap<LinkId, Follower>,
     /// The links that have something new to send. Without duplicates.
     pub(super) woken: Vec<LinkId>,
@@ -55,8 +58,10 @@ struct Follower {
     unseen: VecDeque<u64>,
     seen: Option<u64>,
     awaited: Option<Awaited>,
-    /// Bounded by the credit of its borrowers.
-    loans: Vec<(Borrower, Loan)>,
+    /// Bounded by the credit of its consumers.
+    jobs: Vec<(Consumer, Job)>,
+    /// The finished jobs that it has yet to hear are committed.
+    confirmed: BTreeMap<(Consumer, QueueId), Vec<Range<u64>>>,
     disk: DiskFill,
     /// What it was last told about disks, and about what the queues hold.
     told_disk: Option<DiskFill>,
@@ -102,8 +107,26 @@ impl Readers {
             self.wake_all();
         }
         self.by_queue.retain(|_, reading| reading.link != link);
-        self.lendings.end_link(link);
-        self.usage.take_if(|_| self.links.is_empty());
+        self.dispatchers.end_link(link);
+        if self.links.is_empty() {
+            self.usage = None;
+            self.knows_consumers = false;
+        }
+    }
+
+    /// Whether each of these nodes has said which jobs its consumers have.
+    pub(super) fn has_heard_from(&self, nodes: &[Incarnation]) -> bool {
+        nodes.iter().all(|node| self.links.values().any(|link| link.node == *node && link.asked.is_some()))
+    }
+
+    /// Passes on which finished jobs are committed. `is_known`: every node knows that reply.
+    pub(super) fn confirm_jobs(&mut self, is_known: bool) {
+        for ((link, consumer), job) in self.dispatchers.take_confirmed() {
+            if let Some(follower) = self.links.get_mut(&link).filter(|_| is_known) {
+                follower.confirmed.entry((consumer, job.queue)).or_default().push(job.position..job.position + 1);
+                wake(&mut self.woken, link);
+            }
+        }
     }
 
     /// Whether this node leads the shard, and has applied all that earlier leaders have committed.
@@ -122,9 +145,9 @@ impl Readers {
         }
     }
 
-    pub(super) fn add_loan(&mut self, (link, borrower): (LinkId, Borrower), loan: Loan) {
+    pub(super) fn add_job(&mut self, (link, consumer): (LinkId, Consumer), job: Job) {
         if let Some(follower) = self.links.get_mut(&link) {
-            follower.loans.push((borrower, loan));
+            follower.jobs.push((consumer, job));
             wake(&mut self.woken, link);
         }
     }
@@ -137,7 +160,7 @@ impl Readers {
     }
 
     pub(super) fn has_readers(&self) -> bool {
-        !self.by_queue.is_empty() || !self.lendings.is_empty()
+        !self.by_queue.is_empty() || !self.dispatchers.is_empty()
     }
 
     /// The queue may have messages that its reader has not got.
@@ -155,7 +178,7 @@ impl Readers {
         let Some(follower) = self.links.get_mut(&link) else { return };
         match request {
             Request::Feed(reader, order) => self.on_order(link, reader, order),
-            Request::Borrow(borrower, order) => self.lendings.on_order((link, borrower), order),
+            Request::Consume(consumer, order) => self.dispatchers.on_order((link, consumer), order),
             Request::Disk(fill) => {
                 follower.disk = fill;
                 self.wake_all();
@@ -234,12 +257,24 @@ impl Readers {
         Some(Reply::Seen(seen.into_iter().collect()))
     }
 
-    /// The link's loans, and what it has yet to be told about disks and about what the queues hold.
+    /// The link's jobs, and what it has yet to be told about disks and about what the queues hold.
     pub(super) fn next_news(&mut self, link: LinkId) -> Vec<Reply> {
         let fullest = self.links.values().map(|follower| follower.disk).max().unwrap_or_default();
         let Some(follower) = self.links.get_mut(&link) else { return Vec::new() };
-        let loans = frames(std::mem::take(&mut follower.loans), |(_, loan)| loan.body.len() + 48);
-        let mut replies = Vec::from_iter(loans.into_iter().map(Reply::Loans));
+        let (mut plain, mut with_terms) = (Vec::new(), Vec::new());
+        for (consumer, job) in std::mem::take(&mut follower.jobs) {
+            match job.terms {
+                Some(terms) => with_terms.push((consumer, job, terms)),
+                None => plain.push((consumer, job)),
+            }
+        }
+        let confirmed = std::mem::take(&mut follower.confirmed).into_iter();
+        let confirmed = confirmed.map(|((consumer, queue), positions)| (consumer, queue, Positions::from(positions)));
+        let mut replies = Vec::from_iter(frames(plain, |(_, job)| job.body.len() + 48).into_iter().map(Reply::Jobs));
+        replies.extend(frames(with_terms, |(_, job, _)| job.body.len() + 96).into_iter().map(Reply::JobsWithTerms));
+        replies.extend(
+            frames(confirmed.collect(), |(.., it)| 32 + 20 * it.ranges().len()).into_iter().map(Reply::Confirmed),
+        );
         replies.extend((follower.told_disk.replace(fullest) != Some(fullest)).then_some(Reply::Disk(fullest)));
         if let Some(now) =
             self.usage.as_ref().filter(|now| follower.told_usage.as_ref().is_none_or(|it| !it.ptr_eq(now)))

@@ -26,7 +26,7 @@ pub struct Sources {
 #[derive(Default)]
 struct Slot {
     replica: Option<Replica>,
-    /// Wakes the shard's lender.
+    /// Wakes the shard's dispatcher.
     woken: Arc<Notify>,
 }
 

@@ -13,13 +13,14 @@ use rookery_base::clock::{Moment, UnixMillis};
 use rookery_base::consensus::{BoxFuture, GroupStatus, SharedConsensus};
 use rookery_base::ids::{BrokerId, GroupId, Incarnation, QueueId};
 use rookery_base::limits::USUAL_PACKET_BYTES;
-use rookery_shard::lending::{Lendings, LinkId, MemberKey};
+use rookery_base::topics::Partition;
+use rookery_shard::dispatch::{Dispatchers, LinkId, MemberKey, TURN};
 use rookery_shard::worker_api::{
-    Fate, Loan, QueueReport, QueueReports, Reader, ReportedMessages, Stretch, TRACE_ABANDONED, TRACES_OF_BROKER,
+    Fate, Job, QueueReport, QueueReports, Reader, ReportedMessages, Stretch, TRACE_ABANDONED, TRACES_OF_BROKER,
     TraceWanted,
 };
 use rookery_shard::{ClaimKey, News, Queue, QueueUsage, Queued, QueuedFilters, QueuedMessage, ShardState};
-use rookery_storage::messages::{Amount, Key, Message, MessageStore};
+use rookery_storage::messages::{Amount, Key, Message, MessageStore, Positions};
 use tokio::sync::Notify;
 use tokio::time::{Sleep, sleep};
 
@@ -40,8 +41,8 @@ pub(super) struct Source {
     /// The oldest message of each partition that has any, and when it was queued.
     pub(super) oldest: Mutex<BTreeMap<ClaimKey, (Key, UnixMillis)>>,
     state: Mutex<State>,
-    /// Wakes the shard's lender.
-    lender: Arc<Notify>,
+    /// Wakes the shard's dispatcher.
+    dispatcher: Arc<Notify>,
 }
 
 #[derive(Default)]
@@ -91,8 +92,8 @@ pub(super) async fn until_leader(consensus: &SharedConsensus, shard: GroupId, ho
 }
 
 impl Source {
-    pub(super) fn new(store: Arc<MessageStore>, lender: Arc<Notify>) -> Self {
-        Self { store, oldest: Mutex::default(), state: Mutex::default(), lender }
+    pub(super) fn new(store: Arc<MessageStore>, dispatcher: Arc<Notify>) -> Self {
+        Self { store, oldest: Mutex::default(), state: Mutex::default(), dispatcher }
     }
 
     /// The replica has these filters now.
@@ -123,7 +124,7 @@ impl Source {
         self.change(|readers| {
             for queue in readers.has_readers().then(|| queued.queues()).into_iter().flatten() {
                 readers.touch(queue);
-                readers.lendings.touch(queue);
+                readers.dispatchers.touch(queue);
             }
         });
         let State { readers, reports, traces, .. } = &mut *self.state.lock();
@@ -139,20 +140,24 @@ impl Source {
                     let (fate, messages) = (Fate::Queued, || ReportedMessages::Body(body.to_vec().into()));
                     let report = || QueueReport { owner: owner.client.clone(), fate, messages: messages() };
                     reports.entry(owner.broker).or_default().add(fate, 1, report);
-                    self.lender.notify_one();
+                    self.dispatcher.notify_one();
                 }
             }
         }
     }
 
     /// Only the leader reports, so that each message is counted once.
-    pub(super) fn changed(&self, News { dropped, shared, filters, .. }: News) {
-        self.lend(|lendings| lendings.changed(shared));
+    pub(super) fn changed(&self, News { dropped, first_drops, shared, filters, .. }: News) {
+        self.dispatch(|dispatchers| dispatchers.changed(shared));
         let State { readers, reports, .. } = &mut *self.state.lock();
         filters.into_iter().for_each(|(version, change)| readers.journal.push(version, change));
+        for ClaimKey { broker, client } in first_drops.into_iter().filter(|_| readers.has_links()) {
+            let queue = Partition::shown(&client);
+            tracing::warn!(%broker, ?queue, "a queue is full and has begun to drop messages");
+        }
         for (broker, later) in dropped.into_iter().filter(|_| readers.has_links()) {
             reports.entry(broker).or_default().merge(later);
-            self.lender.notify_one();
+            self.dispatcher.notify_one();
         }
     }
 
@@ -160,13 +165,13 @@ impl Source {
         self.state.lock().reports.pop_first()
     }
 
-    pub(super) fn lend<T>(&self, change: impl FnOnce(&mut Lendings) -> T) -> T {
-        self.change(|readers| change(&mut readers.lendings))
+    pub(super) fn dispatch<T>(&self, change: impl FnOnce(&mut Dispatchers) -> T) -> T {
+        self.change(|readers| change(&mut readers.dispatchers))
     }
 
-    pub(super) fn send_loans(&self, lend: impl FnOnce(&mut Lendings) -> Vec<(MemberKey, Loan)>) {
+    pub(super) fn send_jobs(&self, dispatch: impl FnOnce(&mut Dispatchers) -> Vec<(MemberKey, Job)>) {
         self.change(|readers| {
-            lend(&mut readers.lendings).into_iter().for_each(|(to, loan)| readers.add_loan(to, loan))
+            dispatch(&mut readers.dispatchers).into_iter().for_each(|(to, job)| readers.add_job(to, job))
         });
     }
 
@@ -179,15 +184,64 @@ impl Source {
         spawn_blocking(move || store.read(from, most).unwrap_or_default()).await.unwrap_or_default()
     }
 
+    /// The first messages at these positions, up to [`TURN`]. Empty if the first one cannot be read now.
+    pub(super) async fn read_turn(&self, queue: QueueId, wanted: Positions) -> Vec<(Key, Message)> {
+        let recent = read_turn(queue, &wanted, |from, most| self.store.read_recent(from, most));
+        let first = wanted.ranges().first().map(|range| Key { queue, position: range.start });
+        if !recent.is_empty() || first.is_none_or(|first| !self.store.expects_on_disk(first)) {
+            return recent;
+        }
+        let store = self.store.clone();
+        let read = move || {
+            let mut scan = store.scan();
+            read_turn(queue, &wanted, |from, most| scan.read(from, most).unwrap_or_default())
+        };
+        spawn_blocking(read).await.unwrap_or_default()
+    }
+
+    /// Whether jobs may be dispatched: all `live` nodes have said which ones they have, or the leader `gives_up` on them.
+    pub(super) fn knows_consumers(&self, live: impl FnOnce() -> Vec<Incarnation>, gives_up: bool) -> bool {
+        let readers = &mut self.state.lock().readers;
+        if !readers.knows_consumers && readers.has_links() {
+            readers.knows_consumers = gives_up || readers.has_heard_from(&live());
+        }
+        readers.knows_consumers || !readers.has_links()
+    }
+
+    /// See [`Readers::confirm_jobs`].
+    pub(super) fn confirm_jobs(&self, is_known: bool) {
+        self.change(|readers| readers.confirm_jobs(is_known));
+    }
+
     fn change<T>(&self, change: impl FnOnce(&mut Readers) -> T) -> T {
         let State { readers, wakers, .. } = &mut *self.state.lock();
         let result = change(readers);
         readers.woken.drain(..).filter_map(|link| wakers.get(&link)).for_each(|woken| woken.notify_one());
-        if readers.lendings.are_due() {
-            self.lender.notify_one();
+        if readers.dispatchers.are_due() {
+            self.dispatcher.notify_one();
         }
         result
     }
+}
+
+/// Reads the messages at `wanted` in order, until they have the bytes of a [`TURN`], or `read` finds none.
+fn read_turn(
+    queue: QueueId,
+    wanted: &Positions,
+    mut read: impl FnMut(Key, Amount) -> Vec<Message>,
+) -> Vec<(Key, Message)> {
+    let (mut found, mut bytes) = (Vec::new(), TURN.bytes);
+    for range in wanted.ranges() {
+        let (from, count) = (Key { queue, position: range.start }, (range.end - range.start) as usize);
+        let messages = read(from, Amount { messages: count, bytes });
+        let is_whole = messages.len() == count;
+        bytes = bytes.saturating_sub(messages.iter().map(|message| message.body.len()).sum());
+        found.extend((0..).map(|offset| from.plus(offset)).zip(messages));
+        if !is_whole || bytes == 0 {
+            break;
+        }
+    }
+    found
 }
 
 /// One link.

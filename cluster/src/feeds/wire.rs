@@ -1,7 +1,7 @@
 //! PURE. What travels on a link, and the position of a reader, which both ends track.
 
-use rookery_base::ids::{BrokerId, Incarnation};
-use rookery_shard::worker_api::{BorrowOrder, Borrower, FeedOrder, Loan, Reader, Stretch};
+use rookery_base::ids::{BrokerId, Incarnation, QueueId};
+use rookery_shard::worker_api::{Consumer, ConsumerOrder, FeedOrder, Job, JobTerms, Reader, Stretch};
 use rookery_shard::{FilterChange, QueueSize};
 use rookery_storage::messages::Positions;
 use serde::{Deserialize, Serialize};
@@ -19,7 +19,7 @@ pub(super) enum Request {
     Seen(u64),
     /// Asks for [`Reply::Seen`] once these nodes have this version. The list also replaces that of earlier requests.
     Await(u64, Vec<Incarnation>),
-    Borrow(Borrower, BorrowOrder),
+    Consume(Consumer, ConsumerOrder),
     /// How full its disk is, if it has a replica of the shard.
     Disk(DiskFill),
     /// Asks for the filters after this version, or for all.
@@ -39,7 +39,7 @@ pub(super) enum Reply {
     /// The version of the filters that each node has.
     Seen(Vec<(Incarnation, u64)>),
     Messages(Vec<(Reader, Stretch)>),
-    Loans(Vec<(Borrower, Loan)>),
+    Jobs(Vec<(Consumer, Job)>),
     /// The fullest disk of any [`Request::Disk`].
     Disk(DiskFill),
     /// What the queues of some brokers hold now. A link's first such reply `is_whole`: other brokers have no messages.
@@ -47,6 +47,10 @@ pub(super) enum Reply {
         changes: Vec<(BrokerId, QueueSize)>,
         is_whole: bool,
     },
+    /// As `Jobs`. This and the later replies are since level 14.
+    JobsWithTerms(Vec<(Consumer, Job, JobTerms)>),
+    /// These finished jobs need not be repeated to another leader.
+    Confirmed(Vec<(Consumer, QueueId, Positions)>),
 }
 
 impl Request {
@@ -54,8 +58,10 @@ impl Request {
     pub(super) fn bytes(&self) -> usize {
         match self {
             Self::Feed(_, FeedOrder::Open { wants, .. }) => 40 + 20 * wants.ranges().len(),
-            Self::Borrow(_, BorrowOrder::Open { terms, .. }) => 140 + terms.share.len(),
-            Self::Borrow(_, BorrowOrder::Finish { finished, .. }) => 40 + 25 * finished.len(),
+            Self::Consume(_, ConsumerOrder::Open { terms, .. }) => 140 + terms.share.len(),
+            Self::Consume(_, ConsumerOrder::Finish { finished, .. }) => 40 + 25 * finished.len(),
+            Self::Consume(_, ConsumerOrder::Return { jobs, .. }) => 40 + 27 * jobs.len(),
+            Self::Consume(_, ConsumerOrder::Hold(jobs)) => 40 + 70 * jobs.len(),
             Self::Await(_, nodes) => 40 + 20 * nodes.len(),
             _ => 40,
         }
@@ -67,7 +73,8 @@ impl Reply {
     pub(super) fn message_bytes(&self) -> u64 {
         match self {
             Self::Messages(all) => all.iter().map(|(_, stretch)| stretch.cost()).sum(),
-            Self::Loans(all) => all.iter().map(|(_, loan)| Stretch::cost_of(&loan.body)).sum(),
+            Self::Jobs(all) => all.iter().map(|(_, job)| Stretch::cost_of(&job.body)).sum(),
+            Self::JobsWithTerms(all) => all.iter().map(|(_, job, _)| Stretch::cost_of(&job.body)).sum(),
             _ => 0,
         }
     }

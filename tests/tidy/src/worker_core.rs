@@ -15,7 +15,7 @@ const HANDLERS: &[&str] = &[
     "sample",
     "dropped",
     "watch",
-    "borrow",
+    "consume",
     "feed",
     "deliver",
     "credit",

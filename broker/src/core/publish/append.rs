@@ -12,7 +12,7 @@ use super::pipeline::{Obstacle, Origin, Plan, Source};
 use crate::core::DropReason;
 use crate::core::clients::Forwarded;
 use crate::core::dropped::Missed;
-use crate::core::keys::RouteIndex;
+use crate::core::keys::{RouteIndex, TenantIndex};
 use crate::core::routes::Blocked;
 use crate::core::tenants::Matches;
 use crate::core::view::DISK_FULL;
@@ -48,6 +48,15 @@ impl Core {
         }
     }
 
+    fn is_slow_queue(&self, route: RouteIndex) -> bool {
+        matches!(self.routes.holder(route), Holder::SlowQueues(_))
+    }
+
+    /// Whether a link must wait with a message, because a client that is reading has a full queue.
+    pub(super) fn has_slow_queue(&mut self, tenant: TenantIndex, topic: &str) -> bool {
+        self.tenants[tenant].matches(topic).full_queues.iter().any(|route| self.is_slow_queue(*route))
+    }
+
     /// Checks that the shards of `plan` take a message now.
     pub(super) fn check_shards(
         &self,
@@ -76,7 +85,7 @@ impl Core {
         let refusals = self.feeds.refusals();
         let lacks_disk = refusals.any_disk() && plan.shards().iter().any(|route| self.lacks_disk(origin, *route));
         let reasons = [
-            (plan.matches.has_full_queue, QUEUE_FULL),
+            (plan.matches.full_queues.iter().any(|route| !self.is_slow_queue(*route)), QUEUE_FULL),
             (refusals.brokers.contains(&tenant.broker()), BROKER_FULL),
             (lacks_disk && !self.frees_disk(tenant.broker(), message), DISK_FULL),
         ];
@@ -111,12 +120,14 @@ impl Core {
         let served = plan.members.groups().take(SERVED_GROUPS).filter_map(|group| tenant.group_at(group));
         let served = Vec::from_iter(served.flat_map(|group| name_hash(&group.filter).to_be_bytes()));
         let matching = Matching { publisher: None, once, share_key: plan.members.share_key(), served: &served };
+        let is_moved = client.as_ref().is_some_and(|client| client.session().is_link()) && self.feeds.paces_links();
+        let receivers = if is_moved { Receivers::SubscribersOfMoved } else { Receivers::Subscribers };
         // The list begins anew if nothing is owed any more.
         client.iter_mut().for_each(|client| _ = client.session_mut().owing_shards());
         for &route in shards.iter() {
             let Holder::Shard(shard) = self.routes.holder(route) else { continue };
             let publisher = session.filter(|session| session.shard == shard).map(|session| session.id);
-            let to = Receivers::Subscribers(Matching { publisher, ..matching });
+            let to = receivers(Matching { publisher, ..matching });
             let appended = self.routes.append(route, tenant.broker(), |body| body.put_queued(message, marks, to));
             waiter.into_iter().for_each(|waiter| self.routes.await_appended(route, appended, waiter, false));
             client.iter_mut().for_each(|client| client.session_mut().note_appended(shard));

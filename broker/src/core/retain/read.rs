@@ -140,7 +140,7 @@ impl Core {
         // A report shares its commit with claims and releases. It could overtake messages, so the page must be empty.
         if is_last
             && page.found.is_empty()
-            && let Some(report) = client.session_mut().feed_mut().and_then(|feed| feed.report_retained_queued(filter))
+            && let Some(report) = client.session_mut().report_retained_queued(filter)
         {
             return out.push(Effect::Progress {
                 nonce: client.nonce(),

@@ -64,7 +64,7 @@ impl Routes {
         }
         let kind = match holder {
             Holder::Shard(_) => TO_SHARD,
-            Holder::FullQueues(_) => TO_FULL_QUEUES,
+            Holder::FullQueues(_) | Holder::SlowQueues(_) => TO_FULL_QUEUES,
             Holder::Fanout(..) => TO_FANOUT,
             Holder::Peer(_) | Holder::Worker(_) | Holder::Store => 0,
         };
@@ -109,7 +109,7 @@ impl Routes {
         match self.holder(route) {
             Holder::Shard(_) => Some(GateId::Shards),
             Holder::Peer(_) | Holder::Store => Some(GateId::Route(route)),
-            Holder::Worker(_) | Holder::FullQueues(_) | Holder::Fanout(..) => None,
+            Holder::Worker(_) | Holder::FullQueues(_) | Holder::SlowQueues(_) | Holder::Fanout(..) => None,
         }
     }
 

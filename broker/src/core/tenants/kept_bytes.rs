@@ -15,7 +15,7 @@ const WILDCARD_BYTES: usize = 32;
 /// Memory of a persistent session in the worker, without the client ID, bytes.
 const SESSION_BYTES: usize = 512;
 /// What a consumer takes for each shared queue or partition, in its worker, its link and the shard's leader, bytes.
-const BORROWER_BYTES: usize = 1 << 10;
+const CONSUMER_BYTES: usize = 1 << 10;
 /// So much of a will is covered by the limit of connections, bytes.
 const FREE_WILL_BYTES: usize = 1 << 10;
 
@@ -39,9 +39,9 @@ pub fn of_session(client: &str) -> usize {
     SESSION_BYTES + COPIES * client.len()
 }
 
-/// The memory for a subscription that borrows from so many shared queues or partitions.
-pub fn of_borrowers(count: usize) -> usize {
-    count * BORROWER_BYTES
+/// The memory for a subscription that takes jobs from so many shared queues or partitions.
+pub fn of_consumers(count: usize) -> usize {
+    count * CONSUMER_BYTES
 }
 
 /// The memory for a will of this size.

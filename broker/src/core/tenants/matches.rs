@@ -22,8 +22,8 @@ pub struct Matches {
     pub named: Vec<RouteIndex>,
     /// For the shards in which many queues get these messages: about how many, see `Routes::add_fanout`.
     pub fanouts: Vec<RouteIndex>,
-    /// Whether these messages must be refused, because one of those queues is full.
-    pub has_full_queue: bool,
+    /// The routes that stand for the shards in which one of those queues is full. It refuses, or makes links wait.
+    pub full_queues: Vec<RouteIndex>,
     /// Shared subscriptions. One of their members is chosen for each message.
     pub groups: Vec<GroupId>,
 }
@@ -41,6 +41,7 @@ impl Matches {
             + size_of_val(&*self.shards)
             + size_of_val(&*self.named)
             + size_of_val(&*self.fanouts)
+            + size_of_val(&*self.full_queues)
             + size_of_val(&*self.groups)
     }
 }

@@ -26,7 +26,7 @@ use slab::Slab;
 pub use self::account::{MemoryLimit, Usage};
 pub use self::counts::{Counts, Figures};
 pub use self::groups::{GroupId, Member};
-pub use self::kept_bytes::{MemoryBudget, of_borrowers, of_session, of_will};
+pub use self::kept_bytes::{MemoryBudget, of_consumers, of_session, of_will};
 pub use self::matches::{Matches, Receiver};
 pub use self::options::Options;
 pub use self::quota::{Limited, Quota, Tally};
@@ -290,7 +290,7 @@ impl Tenants {
         self.budget = Some(budget);
     }
 
-    /// Checks that the tenant has room for a new subscription of `filter`, with so many `borrowers`. `is_stored`: it
+    /// Checks that the tenant has room for a new subscription of `filter`, with so many `consumers`. `is_stored`: it
     /// belongs to a persistent session of `owner`.
     ///
     /// # Errors
@@ -299,7 +299,7 @@ impl Tenants {
         &mut self,
         tenant: TenantIndex,
         filter: &str,
-        borrowers: usize,
+        consumers: usize,
         is_stored: bool,
         owner: Option<Owner>,
     ) -> Result<(), (&'static str, &'static str)> {
@@ -310,7 +310,7 @@ impl Tenants {
                 "the broker's sessions have used up their share of this node's limits.session_mib",
             ));
         }
-        if !self.may_keep(broker, kept_bytes::of_subscription(filter) + of_borrowers(borrowers)) {
+        if !self.may_keep(broker, kept_bytes::of_subscription(filter) + of_consumers(consumers)) {
             return Err(("memory", "the broker has used up its memory on this node"));
         }
         if self.table[tenant].takes_shape(filter) {

@@ -206,8 +206,7 @@ impl Tenant {
         let mut split = |kind| routes.split_off(routes.partition_point(|route| *route < kind));
         let (fanouts, shards, full_queues) = (split(TO_FANOUT), split(TO_SHARD), split(TO_FULL_QUEUES));
         let (awaited, for_all) = (add_new(&mut routes, copies), add_new(&mut routes, unqueued));
-        let has_full_queue = !full_queues.is_empty();
-        Matches { receivers, routes, awaited, for_all, shards, named, fanouts, has_full_queue, groups }
+        Matches { receivers, routes, awaited, for_all, shards, named, fanouts, full_queues, groups }
     }
 
     fn changed(&mut self) {

@@ -19,6 +19,10 @@ impl Sharding for TwoShards {
         GroupId(1)
     }
 
+    fn level(&self) -> rookery_base::level::Level {
+        rookery_base::level::Level::LATEST
+    }
+
     fn time(&self) -> Option<rookery_base::clock::UnixMillis> {
         None
     }

@@ -48,7 +48,7 @@ pub(super) fn resume(w: &mut World) -> (ConnKey, Vec<String>) {
     resume_as(w, World::admitted("s"), durable(false))
 }
 
-fn resume_as(w: &mut World, admitted: Admitted, connect: Connect) -> (ConnKey, Vec<String>) {
+pub(super) fn resume_as(w: &mut World, admitted: Admitted, connect: Connect) -> (ConnKey, Vec<String>) {
     let (conn, _) = w.connecting_as(admitted, connect);
     w.settle(Vec::new());
     let mut sent = got(w, conn);

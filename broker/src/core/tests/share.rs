@@ -445,7 +445,11 @@ impl Cluster {
             let to = match to {
                 Holder::Worker(worker) => at / WORKERS * WORKERS + usize::from(worker.0),
                 Holder::Peer(node) => node.0 as usize * WORKERS,
-                Holder::Store | Holder::Shard(_) | Holder::FullQueues(_) | Holder::Fanout(..) => {
+                Holder::Store
+                | Holder::Shard(_)
+                | Holder::FullQueues(_)
+                | Holder::SlowQueues(_)
+                | Holder::Fanout(..) => {
                     panic!("nothing is retained here")
                 }
             };

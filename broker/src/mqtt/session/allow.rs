@@ -215,12 +215,15 @@ pub fn filter(text: &str, parsed: &ParsedFilter<'_>, settings: &Settings, acl: &
     if Partition::parse(text).is_some() || queue.is_some_and(begins_nowhere) {
         return invalid("the filter names no position in a queue that a client can read");
     }
-    match may_subscribe(text, parsed, settings, acl) {
-        true => Ok(()),
-        false if queue.is_none() && QueueFilter::parse(text).is_some() => {
-            invalid("the broker has no queue of this name")
+    match queue {
+        None if QueueFilter::parse(text).is_some() => invalid("the broker has no queue of this name"),
+        _ if !may_subscribe(text, parsed, settings, acl) => {
+            Err(Ending::with(ReasonCode::NOT_AUTHORIZED, "the ACL does not allow all topics of this filter"))
         }
-        false => Err(Ending::with(ReasonCode::NOT_AUTHORIZED, "the ACL does not allow all topics of this filter")),
+        Some((queue, None)) if queue.options.is_replay_only => {
+            invalid("this queue is only for replays: subscribe to $replay/NAME/FROM")
+        }
+        _ => Ok(()),
     }
 }
 

@@ -4,7 +4,8 @@
 use rookery_base::clock::Moment;
 
 use super::message::Kept;
-use super::{Ending, Feed, Message, OutBuffer, Session};
+use super::unacknowledged::{Source, Stage};
+use super::{Ending, Message, OutBuffer, Session};
 use crate::mqtt::codec::{PacketId, PublishHead, QoS, ReasonCode, publish_len};
 
 /// More bytes than a PUBLISH has besides its topic, forwarded properties, subscription identifiers and payload: the
@@ -26,7 +27,7 @@ pub enum Dropped {
     Offline,
     /// The message was queued, and the token of the next connection does not allow its topic.
     Forbidden,
-    /// The message was queued, and the session ended. This is reported below `$dropped/`, but not counted.
+    /// The message was queued, and the session ended.
     SessionEnded,
 }
 
@@ -79,7 +80,7 @@ impl Session {
         }
         if self.window.idle() && self.window.open(out) {
             let kept = message.share.is_some().then(|| Box::new(message.keep(now, qos, retain, ids)));
-            let head = message.head(qos, retain, Some(self.window.begin(qos, kept)), ids);
+            let head = message.head(qos, retain, Some(self.window.begin(qos, Source::Direct(kept))), ids);
             return self.write(out, message, head, tight);
         }
         self.enqueue(now, message, qos, retain, ids)
@@ -167,15 +168,15 @@ impl Session {
                 self.drop_kept(Dropped::TooLarge, kept);
                 continue;
             }
-            let id = self.window.begin(kept.qos, None);
+            let id = self.window.begin(kept.qos, Source::Direct(None));
             self.write_kept(out, &kept, Some(id), left, false)?;
             if kept.share.is_some()
-                && let Some(entry) = self.window.inflight.back_mut()
+                && let Some(entry) = self.window.unacknowledged.get_mut(id)
             {
-                entry.kept = Some(Box::new(kept));
+                entry.source = Source::Direct(Some(Box::new(kept)));
             }
         }
-        self.pump_loans(now, out)?;
+        self.pump_jobs(now, out)?;
         self.pump_feed(now, out)
     }
 
@@ -214,15 +215,15 @@ impl Session {
     /// # Errors
     /// As [`Session::pump`].
     pub fn resume(&mut self, now: Moment, out: &mut OutBuffer) -> Result<(), Ending> {
-        for id in self.feed().map(Feed::releasing).unwrap_or_default() {
-            self.write_pubrel(out, id, ReasonCode::SUCCESS);
+        for entry in self.window.unacknowledged.iter().filter(|entry| entry.stage == Stage::Releasing) {
+            self.write_pubrel(out, entry.id, ReasonCode::SUCCESS);
         }
         self.pump(now, out)
     }
 
     /// Bytes in the queue.
     pub fn queued_bytes(&self) -> usize {
-        self.window.queued_bytes + self.loans.bytes + self.feed().map_or(0, |feed| feed.waiting().1)
+        self.window.queued_bytes + self.jobs.bytes + self.feed().map_or(0, |feed| feed.waiting().1)
     }
 }
 

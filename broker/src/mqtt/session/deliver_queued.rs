@@ -1,14 +1,24 @@
 //! Delivers the messages of a session whose queue is in its shard. [`Feed`] has their state.
 
+use std::time::Duration;
+
 use rookery_base::clock::{Moment, UnixMillis};
 use rookery_base::ids::GroupId;
 use rookery_shard::worker_api::{QueueState, Stretch};
-use rookery_shard::{Delivery, QueuedMessage};
+use rookery_shard::{Delivery, Progress, QueuedMessage, Stop};
 
 use super::feed::{Arrived, Feed};
 use super::message::Kept;
+use super::unacknowledged::{Source, Stage};
 use super::{DedupKey, Dequeued, Dropped, Ending, Message, OutBuffer, Session};
 use crate::mqtt::codec::{Forwardable, QoS, ReasonCode};
+
+/// How long one unacknowledged message may stop its session's deliveries before the client is told.
+const STUCK_FOR: Duration = Duration::from_secs(30);
+const STUCK: Ending = Ending::with(
+    ReasonCode::IMPLEMENTATION_SPECIFIC,
+    "one message is still unacknowledged after 32,768 later ones, so no more can be sent; it comes again when you reconnect",
+);
 
 /// What only the core knows of a message from a shard.
 #[derive(Debug, Default)]
@@ -26,6 +36,8 @@ pub struct Reading {
     pub now: Moment,
     /// The cluster time, if it is known.
     pub time: Option<UnixMillis>,
+    /// See [`Settings::queue_age`](super::Settings::queue_age).
+    pub age: u32,
     /// Whether the client has yet to get retained messages for a subscription.
     pub reads_retained: bool,
     /// Whether messages are traced.
@@ -60,7 +72,13 @@ impl Session {
     /// From now on, messages of QoS 1 and 2 for its subscriptions come from this queue.
     pub fn begin_feed(&mut self, shard: GroupId, queue: QueueState) {
         let publishes = queue.publishes.clone();
-        self.window.begin_feed(Feed::new(shard, queue));
+        let releasing = queue.releasing.clone();
+        let feed = Feed::new(shard, queue);
+        for position in releasing.ranges().iter().cloned().flatten() {
+            let source = Source::Queue { position, bytes: 0, traced: None };
+            self.window.unacknowledged.push(feed.packet_id(position), Stage::Releasing, source);
+        }
+        self.window.begin_feed(feed);
         self.resume_publishes(&publishes);
     }
 
@@ -82,7 +100,7 @@ impl Session {
     /// Takes messages from the shard. [`Session::pump`] sends them. Returns how many are damaged.
     pub fn take_fed(
         &mut self,
-        Reading { now, time, reads_retained, is_traced }: Reading,
+        Reading { now, time, age, reads_retained, is_traced }: Reading,
         stretch: &Stretch,
         mut terms: impl FnMut(&mut Message<'_>, Delivery) -> FedTerms,
     ) -> u64 {
@@ -92,7 +110,7 @@ impl Session {
             let (bytes, cost) = (queued.as_ref().map_or(0, |it| it.bytes()) as u32, Stretch::cost_of(body) as u32);
             let mut arrived =
                 Arrived { position, bytes, cost, kept: None, is_allowed: false, is_expired: false, is_traced };
-            match queued.and_then(|it| Dequeued::of(&it, time)).zip(QoS::from_u8(delivery.qos)) {
+            match queued.and_then(|it| Dequeued::of(&it.at_most(age), time)).zip(QoS::from_u8(delivery.qos)) {
                 None => damaged += 1,
                 Some((it, _))
                     if delivery.is_stored_copy && feed.copies.is_outdated(it.message.topic, it.marks.time) => {}
@@ -123,10 +141,46 @@ impl Session {
     /// # Errors
     /// As [`Session::pump`].
     pub fn on_progress_stored(&mut self, now: Moment, out: &mut OutBuffer) -> Result<(), Ending> {
-        for id in self.feed_mut().map(Feed::on_stored).unwrap_or_default() {
+        let Some(stored) = self.feed_mut().map(Feed::on_stored) else { return Ok(()) };
+        let mut released = Vec::new();
+        for entry in self.window.unacknowledged.iter_mut().filter(|entry| entry.stage == Stage::Reporting(stored)) {
+            entry.stage = Stage::Releasing;
+            released.push(entry.id);
+        }
+        for id in released {
             self.write_pubrel(out, id, ReasonCode::SUCCESS);
         }
         self.pump(now, out)
+    }
+
+    /// The feed's next report that is due. `timed`: also one that could wait, unless an earlier one is unanswered.
+    pub fn take_report(&mut self, timed: bool) -> Option<Progress> {
+        self.window.feed.as_mut()?.take_report(timed, &self.window.unacknowledged)
+    }
+
+    /// Reports that all retained messages for `filter` are queued. `None` if acknowledgements wait to be reported, or too
+    /// many reports are in flight.
+    pub fn report_retained_queued(&mut self, filter: &str) -> Option<Progress> {
+        self.window.feed.as_mut()?.report_retained_queued(filter, &self.window.unacknowledged)
+    }
+
+    /// The reports of a connection that ends.
+    pub fn last_reports(&mut self, stop: Stop) -> Vec<Progress> {
+        let Some(feed) = &mut self.window.feed else { return Vec::new() };
+        feed.last_reports(stop, &self.window.unacknowledged)
+    }
+
+    /// See [`Session::check_deadlines`].
+    pub(super) fn check_feed(&mut self, now: Moment, is_read: bool) -> Result<(), Ending> {
+        let Some(feed) = &mut self.window.feed else { return Ok(()) };
+        let first =
+            self.window.unacknowledged.iter().filter(|entry| entry.position().is_some()).min_by_key(|it| it.position());
+        let awaits_client = first.is_some_and(|entry| !matches!(entry.stage, Stage::Reporting(_)));
+        if !(is_read && awaits_client && feed.lacks_identifier() && feed.awaits_no_report()) {
+            feed.stuck_since = None;
+            return Ok(());
+        }
+        if now.since(*feed.stuck_since.get_or_insert(now)) >= STUCK_FOR { Err(STUCK) } else { Ok(()) }
     }
 
     pub(super) fn pump_feed(&mut self, now: Moment, out: &mut OutBuffer) -> Result<(), Ending> {
@@ -159,15 +213,20 @@ impl Session {
                     None
                 }
             };
-            match (self.feed_mut(), sent) {
-                (Some(feed), Some(kept)) => {
-                    feed.sent(position, bytes, kept.qos);
-                    if is_traced {
-                        feed.trace(kept.message);
-                    }
-                }
-                (Some(feed), None) => feed.skip(position, bytes, needs_release),
-                (None, _) => {}
+            let Some(feed) = self.feed_mut() else { break };
+            if sent.is_none() && !needs_release {
+                feed.skip(position, bytes);
+                continue;
+            }
+            feed.sent();
+            let qos = sent.as_ref().map_or(QoS::ExactlyOnce, |kept| kept.qos);
+            let is_dropped = sent.is_none();
+            let traced = sent.filter(|_| is_traced).map(|kept| kept.message);
+            self.window.unacknowledged.push(id, Stage::Sent(qos), Source::Queue { position, bytes, traced });
+            // The client may have it from an earlier connection. Without a PUBREL, it would take the next message with
+            // this identifier for a repetition.
+            if is_dropped {
+                self.receive(id);
             }
         }
         Ok(())

@@ -1,20 +1,19 @@
-//! A connection's part of a queue that is in a shard: the messages that have arrived, those in flight to the client,
+//! A connection's part of a queue that is in a shard: the messages that have arrived,
 //! and what the shard has yet to hear.
 //!
 //! The packet identifier of a message follows from its position, so every connection gives it the same one. An
 //! identifier is used again only when the shard has committed the end of its last use.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::Arc;
 
-use rookery_base::clock::UnixMillis;
+use rookery_base::clock::{Moment, UnixMillis};
 use rookery_base::ids::GroupId;
 use rookery_shard::worker_api::{FeedOrder, OpenPublishes, QueueState};
 use rookery_shard::{Progress, SEND_WINDOW, SERVED_SLACK, Stop};
 use rookery_storage::messages::Positions;
 
-use super::message::{Kept, Stored};
-use super::window::Stage;
+use super::message::Kept;
+use super::unacknowledged::{Stage, Unacknowledged};
 use super::{Handshakes, StoredCopies};
 use crate::mqtt::codec::{PacketId, QoS};
 
@@ -43,7 +42,10 @@ pub struct Feed {
     /// Its credit when nothing has arrived, and the part of that which the leader must be given back.
     credit: u64,
     freed: u64,
-    unfinished: VecDeque<Unfinished>,
+    /// How many of its messages are [`Unacknowledged`].
+    in_flight: usize,
+    /// Since when the next message has waited for the client to free its packet identifier.
+    pub(super) stuck_since: Option<Moment>,
     /// This connection has sent nothing from this position on.
     next: u64,
     /// See [`QueueState::sent`], [`QueueState::maybe_sent`] and [`QueueState::unclear_before`].
@@ -73,7 +75,7 @@ pub struct Feed {
     /// For each report in flight, what `committed` becomes with its answer.
     reports: VecDeque<u64>,
     /// The number of reports that are answered.
-    answered: u64,
+    answered: u32,
 }
 
 /// What a feed waits for after it has put messages back.
@@ -102,15 +104,6 @@ pub(super) struct Arrived {
     pub is_traced: bool,
 }
 
-#[derive(Debug)]
-struct Unfinished {
-    position: u64,
-    bytes: u32,
-    stage: Stage,
-    /// The message, if it is traced.
-    traced: Option<Arc<Stored>>,
-}
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
     /// A message of so many bytes was acknowledged or dropped.
@@ -131,14 +124,14 @@ impl Feed {
         let QueueState { waiting: mut wants, next, sent, maybe_sent, releasing, unclear_before, first_ids, .. } = queue;
         wants.push(next..u64::MAX);
         let first = |positions: &Positions| positions.ranges().first().map_or(u64::MAX, |range| range.start);
-        let releasing_at = |position| Unfinished { position, bytes: 0, stage: Stage::Releasing, traced: None };
         Self {
             shard,
             arrived: VecDeque::new(),
             arrived_cost: 0,
             credit: FIRST_CREDIT,
             freed: 0,
-            unfinished: releasing.ranges().iter().cloned().flatten().map(releasing_at).collect(),
+            in_flight: releasing.count() as usize,
+            stuck_since: None,
             next: first(&wants),
             sent_before: sent,
             maybe_sent_before: maybe_sent,
@@ -171,11 +164,6 @@ impl Feed {
     pub(super) fn packet_id(&self, position: u64) -> PacketId {
         let imported = usize::try_from(position).ok().and_then(|at| self.first_ids.get(at).copied());
         imported.unwrap_or(PacketId::MIN.saturating_add((position % SEND_WINDOW) as u16))
-    }
-
-    /// Whether it may use this identifier.
-    pub(super) fn owns(&self, id: PacketId) -> bool {
-        is_of_feed(id) || self.first_ids.contains(&id)
     }
 
     /// Whether an earlier connection may have sent a message with this identifier that this one has yet to repeat.
@@ -224,7 +212,7 @@ impl Feed {
         Some(FeedOrder::Open { wants: self.wants.clone(), credit: self.credit as i64 - self.arrived_cost as i64 })
     }
 
-    /// Whether [`Feed::take_credit`], [`Feed::resume`] or [`Feed::take_report`] has something that cannot wait.
+    /// Whether [`Feed::take_credit`], [`Feed::resume`] or [`Session::take_report`](super::Session::take_report) has something that cannot wait.
     pub fn is_due(&self) -> bool {
         self.freed >= self.credit / 2 || self.must_report() || self.pause == Some(Pause::Client)
     }
@@ -250,22 +238,19 @@ impl Feed {
     }
 
     fn must_report(&self) -> bool {
-        let is_awaited = self.has_received || self.arrived.front().is_some_and(|next| !self.may_send(next.position));
+        let is_awaited = self.has_received || self.lacks_identifier();
         self.steps.len() >= REPORT_STEPS
             || self.step_bytes >= REPORT_BYTES
             || is_awaited && self.has_unreported() && self.reports.is_empty()
     }
 
-    /// The next report that is due. `timed`: also one that could wait, unless an earlier one is unanswered.
-    pub fn take_report(&mut self, timed: bool) -> Option<Progress> {
-        (self.must_report() || timed && self.has_unreported() && self.reports.is_empty()).then(|| self.report())
+    pub(super) fn take_report(&mut self, timed: bool, sent: &Unacknowledged) -> Option<Progress> {
+        (self.must_report() || timed && self.has_unreported() && self.reports.is_empty()).then(|| self.report(sent))
     }
 
-    /// Reports that all retained messages for `filter` are queued. `None` if acknowledgements wait to be reported, or too
-    /// many reports are in flight.
-    pub fn report_retained_queued(&mut self, filter: &str) -> Option<Progress> {
+    pub(super) fn report_retained_queued(&mut self, filter: &str, sent: &Unacknowledged) -> Option<Progress> {
         let is_quiet = !self.has_unreported() && self.reports.len() < RETAINED_REPORTS;
-        is_quiet.then(|| Progress { retained_queued: Some(filter.into()), ..self.report() })
+        is_quiet.then(|| Progress { retained_queued: Some(filter.into()), ..self.report(sent) })
     }
 
     /// How the connection leaves the queue if it ends `at` this time.
@@ -285,17 +270,16 @@ impl Feed {
         is_cleared
     }
 
-    /// The reports of a connection that ends.
-    pub fn last_reports(&mut self, stop: Stop) -> Vec<Progress> {
+    pub(super) fn last_reports(&mut self, stop: Stop, sent: &Unacknowledged) -> Vec<Progress> {
         let mut reports = Vec::new();
         while self.steps.len() > REPORT_STEPS {
-            reports.push(self.report());
+            reports.push(self.report(sent));
         }
-        reports.push(Progress { stop: Some(stop), ..self.report() });
+        reports.push(Progress { stop: Some(stop), ..self.report(sent) });
         reports
     }
 
-    fn report(&mut self) -> Progress {
+    fn report(&mut self, sent: &Unacknowledged) -> Progress {
         let (mut finished, mut received, mut completed, mut bytes) = (Vec::new(), Vec::new(), Vec::new(), 0);
         for (position, step) in self.steps.drain(..self.steps.len().min(REPORT_STEPS)) {
             let one = || position..position + 1;
@@ -309,7 +293,7 @@ impl Feed {
             }
         }
         (self.step_bytes, self.has_received) = (self.step_bytes - bytes, self.has_received && self.has_unreported());
-        let open = self.unfinished.iter().map(|it| it.position).chain(self.steps.iter().map(|(position, _)| *position));
+        let open = sent.first_position().into_iter().chain(self.steps.iter().map(|(position, _)| *position));
         self.reports.push_back(open.fold(self.arrived.front().map_or(self.next, |it| it.position), u64::min));
         Progress {
             finished: finished.into(),
@@ -320,17 +304,11 @@ impl Feed {
         }
     }
 
-    /// The shard has stored the oldest unanswered report. Returns the identifiers whose PUBREL may leave now.
-    pub(super) fn on_stored(&mut self) -> Vec<PacketId> {
+    /// The shard has stored the oldest unanswered report. Returns its number, see [`Stage::Reporting`].
+    pub(super) fn on_stored(&mut self) -> u32 {
         self.committed = self.reports.pop_front().unwrap_or(0).max(self.committed);
-        self.answered += 1;
-        let stored =
-            self.unfinished.iter_mut().filter(|it| matches!(it.stage, Stage::Reporting(n) if n <= self.answered));
-        let release = |it: &mut Unfinished| {
-            it.stage = Stage::Releasing;
-            it.position
-        };
-        Vec::from_iter(stored.map(release)).into_iter().map(|position| self.packet_id(position)).collect()
+        self.answered = self.answered.wrapping_add(1);
+        self.answered
     }
 
     pub(super) fn arrive(&mut self, message: Arrived) {
@@ -346,13 +324,24 @@ impl Feed {
 
     /// Whether the shard has committed the end of all earlier messages. The next one may be beyond a wide gap.
     fn is_settled(&self) -> bool {
-        self.unfinished.is_empty() && self.steps.is_empty() && self.reports.is_empty()
+        self.in_flight == 0 && self.awaits_no_report()
+    }
+
+    /// Whether the shard has committed all that the client has done.
+    pub(super) fn awaits_no_report(&self) -> bool {
+        self.steps.is_empty() && self.reports.is_empty()
+    }
+
+    /// Whether the next message waits until an earlier one has left the queue.
+    pub(super) fn lacks_identifier(&self) -> bool {
+        self.arrived.front().is_some_and(|next| !self.may_send(next.position))
     }
 
     /// The next message to send, and whether it needs DUP. Then call [`Feed::sent`] or [`Feed::skip`].
     pub(super) fn take_next(&mut self) -> Option<(Arrived, bool)> {
         self.arrived.front().filter(|next| self.may_send(next.position))?;
         let message = self.arrived.pop_front()?;
+        self.stuck_since = None;
         if self.is_settled() {
             self.committed = message.position;
         }
@@ -362,28 +351,14 @@ impl Feed {
         Some((message, dup))
     }
 
-    pub(super) fn sent(&mut self, position: u64, bytes: u32, qos: QoS) {
-        self.unfinished.push_back(Unfinished { position, bytes, stage: Stage::Sent(qos), traced: None });
+    /// The message is [`Unacknowledged`] until [`Feed::finish`].
+    pub(super) fn sent(&mut self) {
+        self.in_flight += 1;
     }
 
-    /// Keeps the message that was sent last, for the trace of its acknowledgement.
-    pub(super) fn trace(&mut self, message: Arc<Stored>) {
-        self.unfinished.back_mut().into_iter().for_each(|last| last.traced = Some(message.clone()));
-    }
-
-    pub(super) fn traced(&self, id: PacketId) -> Option<&Arc<Stored>> {
-        self.unfinished[self.find(id)?].traced.as_ref()
-    }
-
-    /// The message is not sent. `needs_release`: the client may have it at QoS 2 from an earlier connection, and would
-    /// take the next message with its identifier for a repetition.
-    pub(super) fn skip(&mut self, position: u64, bytes: u32, needs_release: bool) {
-        if needs_release {
-            self.sent(position, bytes, QoS::ExactlyOnce);
-            self.receive(self.packet_id(position));
-        } else {
-            self.step(position, Step::Finished(bytes));
-        }
+    /// The message is not sent.
+    pub(super) fn skip(&mut self, position: u64, bytes: u32) {
+        self.step(position, Step::Finished(bytes));
     }
 
     fn step(&mut self, position: u64, step: Step) {
@@ -393,47 +368,20 @@ impl Feed {
         self.steps.push((position, step));
     }
 
-    /// Positions usually follow each other, and so do their identifiers.
-    fn find(&self, id: PacketId) -> Option<usize> {
-        let (first, has_id) = (self.unfinished.front()?, |it: &Unfinished| self.packet_id(it.position) == id);
-        let usual = usize::from(id.get().wrapping_sub(self.packet_id(first.position).get())) % SEND_WINDOW as usize;
-        if self.unfinished.get(usual).is_some_and(has_id) {
-            Some(usual)
-        } else {
-            self.unfinished.iter().position(has_id)
-        }
-    }
-
-    pub(super) fn stage(&self, id: PacketId) -> Option<Stage> {
-        self.find(id).map(|at| self.unfinished[at].stage)
-    }
-
-    /// PUBREC came.
-    pub(super) fn receive(&mut self, id: PacketId) {
-        let Some(at) = self.find(id) else { return };
-        let report = self.answered + (self.reports.len() + self.steps.len() / REPORT_STEPS) as u64 + 1;
-        (self.unfinished[at].stage, self.has_received) = (Stage::Reporting(report), true);
+    /// PUBREC came. Returns the next stage.
+    pub(super) fn receive(&mut self, position: u64, bytes: u32) -> Stage {
+        let before = self.reports.len() + self.steps.len() / REPORT_STEPS;
+        self.has_received = true;
         // A client that ignores the PUBREL before a message would have answered it by now.
-        self.clearing.remove(&id);
-        self.step(self.unfinished[at].position, Step::Received(self.unfinished[at].bytes));
+        self.clearing.remove(&self.packet_id(position));
+        self.step(position, Step::Received(bytes));
+        Stage::Reporting(self.answered.wrapping_add(before as u32 + 1))
     }
 
     /// PUBACK or PUBCOMP came, or a PUBREC that refuses the message.
-    pub(super) fn finish(&mut self, id: PacketId) {
-        let Some(Unfinished { position, bytes, stage, .. }) = self.find(id).and_then(|at| self.unfinished.remove(at))
-        else {
-            return;
-        };
+    pub(super) fn finish(&mut self, position: u64, bytes: u32, stage: Stage) {
+        self.in_flight -= 1;
         self.step(position, if stage == Stage::Releasing { Step::Completed } else { Step::Finished(bytes) });
-    }
-
-    /// The identifiers whose PUBREL waits for PUBCOMP.
-    pub(super) fn releasing(&self) -> Vec<PacketId> {
-        self.unfinished.iter().filter(|it| it.stage == Stage::Releasing).map(|it| self.packet_id(it.position)).collect()
-    }
-
-    pub(super) fn in_flight(&self) -> usize {
-        self.unfinished.len()
     }
 
     /// The number of messages that have arrived and are not sent, and about their bytes.

@@ -16,8 +16,8 @@ mod feed;
 mod group;
 mod handshakes;
 pub mod hub;
+mod jobs;
 mod keepalive;
-mod loans;
 mod message;
 mod out_buffer;
 mod publish;
@@ -28,6 +28,7 @@ mod settings;
 mod share;
 pub mod stamp;
 mod transient;
+mod unacknowledged;
 mod unsent;
 mod window;
 
@@ -41,7 +42,7 @@ pub use deliver_queued::{CLAIM, FedTerms, LINK, POSITION, Reading};
 pub use feed::{Feed, Pause};
 pub use group::GroupDelivery;
 pub use handshakes::{Handshakes, Remembering};
-pub use loans::{Debt, Lender, LoanOrder};
+pub use jobs::{Departure, JobOrder, JobRules, JobSource, TakenJob};
 pub use message::{DedupKey, Handshake, HandshakeKey, LARGE_BYTES, Message, WillKey};
 pub use out_buffer::{OutBuffer, SHARE_FROM};
 pub use publish::Incoming;
@@ -83,7 +84,7 @@ pub struct Session {
     /// Packet identifiers of QoS 2 publishes that may or may not have been delivered, see [`Session::doubt`].
     doubtful: Rare<BTreeSet<PacketId>>,
     window: SendWindow,
-    loans: Rare<loans::Loans>,
+    jobs: Rare<jobs::Jobs>,
     /// See [`Session::take_unsent`]. No more than the queue held.
     unsent: Rare<Vec<Unsent>>,
     keep_alive: KeepAlive,
@@ -110,7 +111,7 @@ impl Session {
             received: Rare::default(),
             doubtful: Rare::default(),
             window: SendWindow::new(connect, settings),
-            loans: Rare::default(),
+            jobs: Rare::default(),
             unsent: Rare::default(),
             keep_alive: KeepAlive::new(connect::keep_alive(connect, settings), now),
             finished: None,
@@ -159,7 +160,22 @@ impl Session {
 
     /// How many messages were sent and are not acknowledged in full.
     pub fn in_flight(&self) -> usize {
-        self.window.inflight.len() + self.window.releasing.len() + self.feed().map_or(0, Feed::in_flight)
+        self.window.unacknowledged.len()
+    }
+
+    /// Whether [`Session::check_deadlines`] may have something to do later.
+    pub fn has_deadlines(&self) -> bool {
+        self.jobs.has_deadlines() || self.feed().is_some_and(Feed::lacks_identifier)
+    }
+
+    /// Time has passed. `is_read`: the client's acknowledgements are being read, so it is to blame if none come.
+    ///
+    /// # Errors
+    /// The client's missing acknowledgements stop its deliveries.
+    pub fn check_deadlines(&mut self, now: Moment, is_read: bool, out: &mut OutBuffer) -> Result<(), Ending> {
+        self.check_jobs(now, is_read)?;
+        self.check_feed(now, is_read)?;
+        self.pump(now, out)
     }
 
     /// Whether one and a half keep-alive intervals passed without a packet (MQTT 5 §3.1.2.10).

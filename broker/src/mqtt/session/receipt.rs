@@ -5,7 +5,7 @@
 
 use rookery_base::clock::Moment;
 
-use super::window::Stage;
+use super::unacknowledged::{Source, Stage};
 use super::{Ending, OutBuffer, Session};
 use crate::mqtt::codec::{Ack, Packet, PacketId, QoS, ReasonCode, encode};
 
@@ -18,14 +18,20 @@ impl Session {
     ///
     /// # Errors
     /// The publish has QoS 2.
-    pub fn on_puback(&mut self, now: Moment, out: &mut OutBuffer, packet_id: PacketId) -> Result<(), Ending> {
+    pub fn on_puback(
+        &mut self,
+        now: Moment,
+        out: &mut OutBuffer,
+        packet_id: PacketId,
+        reason: ReasonCode,
+    ) -> Result<(), Ending> {
         match self.window.stage(packet_id) {
             Some(Stage::Sent(QoS::ExactlyOnce) | Stage::Reporting(_)) => {
                 Err(contradiction("PUBACK for a QoS 2 publish"))
             }
             Some(Stage::Releasing) => Err(contradiction("PUBACK in response to PUBREL")),
             Some(Stage::Sent(_)) => {
-                self.acknowledge(packet_id);
+                self.finish(packet_id, reason);
                 self.finished = Some(now);
                 self.pump(now, out)
             }
@@ -37,9 +43,11 @@ impl Session {
     /// The topic and [`DedupKey::value`](super::DedupKey::value) of a publish that waits for PUBACK or PUBREC. `None` if
     /// the message is not kept.
     pub fn unacknowledged_publish(&self, packet_id: PacketId) -> Option<(String, u64)> {
-        let sent = self.window.inflight.iter().find(|sent| sent.id == packet_id);
-        let kept =
-            sent.and_then(|sent| Some(&sent.kept.as_ref()?.message)).or_else(|| self.feed()?.traced(packet_id))?;
+        let kept = match &self.window.unacknowledged.get(packet_id)?.source {
+            Source::Direct(kept) => &kept.as_ref()?.message,
+            Source::Queue { traced, .. } => traced.as_ref()?,
+            Source::Job(_) => return None,
+        };
         Some((kept.topic.to_string(), kept.dedup_key))
     }
 
@@ -50,16 +58,14 @@ impl Session {
     pub fn on_pubrec(&mut self, now: Moment, out: &mut OutBuffer, ack: &Ack) -> Result<(), Ending> {
         let (packet_id, refused) = (ack.packet_id, ack.reason.is_error());
         match self.window.stage(packet_id) {
+            Some(Stage::Sent(QoS::ExactlyOnce)) if refused => {
+                self.finish(packet_id, ack.reason);
+                return self.pump(now, out);
+            }
             Some(Stage::Sent(QoS::ExactlyOnce)) => {
-                if let Some(feed) = self.window.feed_of(packet_id).filter(|_| !refused) {
-                    feed.receive(packet_id);
+                if self.receive(packet_id) != Some(Stage::Releasing) {
                     return Ok(());
                 }
-                self.acknowledge(packet_id);
-                if refused {
-                    return self.pump(now, out);
-                }
-                self.window.releasing.made().push_back(packet_id);
             }
             Some(Stage::Sent(_)) => return Err(contradiction("PUBREC for a QoS 1 publish")),
             Some(Stage::Reporting(_) | Stage::Releasing) if refused => {
@@ -89,7 +95,7 @@ impl Session {
         }
         match self.window.stage(packet_id) {
             Some(Stage::Releasing) => {
-                self.window.released(packet_id);
+                self.finish(packet_id, ReasonCode::SUCCESS);
                 self.finished = Some(now);
                 self.pump(now, out)
             }
@@ -99,9 +105,28 @@ impl Session {
         }
     }
 
-    fn acknowledge(&mut self, packet_id: PacketId) {
-        self.window.acknowledge(packet_id);
-        self.loans.existing().into_iter().for_each(|loans| loans.acknowledge(packet_id));
+    /// The client has given its last answer to a delivery. Tells the message's source.
+    fn finish(&mut self, packet_id: PacketId, reason: ReasonCode) {
+        let Some(entry) = self.window.unacknowledged.remove(packet_id) else { return };
+        match (entry.source, &mut self.window.feed) {
+            (Source::Queue { position, bytes, .. }, Some(feed)) => feed.finish(position, bytes, entry.stage),
+            (Source::Job(job), _) => self.jobs.made().on_answer(&job, reason),
+            (Source::Direct(_) | Source::Queue { .. }, _) => {}
+        }
+    }
+
+    /// The client has a QoS 2 message. Tells the message's source, and returns the next stage.
+    pub(super) fn receive(&mut self, packet_id: PacketId) -> Option<Stage> {
+        let entry = self.window.unacknowledged.get_mut(packet_id)?;
+        if let (Source::Queue { position, bytes, .. }, Some(feed)) = (&entry.source, &mut self.window.feed) {
+            entry.stage = feed.receive(*position, *bytes);
+        } else {
+            entry.stage = Stage::Releasing;
+            if let Source::Job(job) = std::mem::replace(&mut entry.source, Source::Direct(None)) {
+                self.jobs.made().on_answer(&job, ReasonCode::SUCCESS);
+            }
+        }
+        Some(entry.stage)
     }
 
     pub(super) fn write_pubrel(&self, out: &mut OutBuffer, packet_id: PacketId, reason: ReasonCode) {

@@ -35,6 +35,8 @@ pub struct Settings {
     pub queue_messages: usize,
     /// Bytes of the messages that may wait for one client's receive window.
     pub queue_bytes: usize,
+    /// How long a message may wait in a shard, seconds. 0: no limit.
+    pub queue_age: u32,
     /// Bytes that one node may hold for all clients of the broker (R19).
     pub broker_bytes: usize,
     /// How many subscriptions one client may have.
@@ -172,6 +174,7 @@ impl Default for Settings {
             outbound_bytes: 8 << 20,
             queue_messages: 10_000,
             queue_bytes: 16 << 20,
+            queue_age: 0,
             broker_bytes: 512 << 20,
             max_subscriptions: 10_000,
             max_qos: QoS::ExactlyOnce,

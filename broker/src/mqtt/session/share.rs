@@ -8,6 +8,7 @@ use std::time::Duration;
 use rookery_base::clock::Moment;
 
 use super::message::Kept;
+use super::unacknowledged::{Entry, Source, Stage};
 use super::{Message, Session};
 use crate::mqtt::codec::QoS;
 
@@ -47,21 +48,21 @@ impl Session {
         if self.finished.is_some_and(|finished| now.since(finished) < KEEPS_UP) {
             return 0;
         }
-        let window = &self.window;
-        (window.inflight.len() + window.releasing.len() + window.queue.len()) as u32
+        (self.window.unacknowledged.len() + self.window.queue.len()) as u32
     }
 
     /// The shared subscriptions of which the client has unacknowledged messages.
     pub fn shares(&self) -> BTreeSet<Arc<str>> {
-        let inflight = self.window.inflight.iter().filter_map(|entry| entry.kept.as_deref());
+        let inflight = self.window.unacknowledged.iter().filter_map(Entry::kept);
         inflight.chain(self.window.queue.iter()).filter_map(|kept| kept.share.clone()).collect()
     }
 
     /// How many messages of shared subscriptions are in the middle of a QoS 2 delivery. No other member may get them,
     /// even when the session ends (MQTT-4.8.2-5).
     pub fn shared_unfinished(&self) -> u64 {
-        let begun = self.window.inflight.iter().filter(|entry| entry.qos == QoS::ExactlyOnce);
-        begun.filter(|entry| entry.kept.as_ref().is_some_and(|kept| kept.share.is_some())).count() as u64
+        let begun = self.window.unacknowledged.iter().filter(|entry| entry.stage == Stage::Sent(QoS::ExactlyOnce));
+        begun.filter(|entry| entry.job().is_some() || entry.kept().is_some_and(|kept| kept.share.is_some())).count()
+            as u64
     }
 
     /// Removes and returns, in order, the unacknowledged messages of these `shares`. To be called once the connection
@@ -70,10 +71,10 @@ impl Session {
         let window = &mut self.window;
         let wanted = |kept: &Kept| kept.share.as_ref().is_some_and(|share| shares.contains(share));
         let mut taken: Vec<Box<Kept>> = Vec::new();
-        for entry in std::mem::take(&mut window.inflight) {
-            match entry.kept {
-                Some(kept) if entry.qos != QoS::ExactlyOnce && wanted(&kept) => taken.push(kept),
-                kept => window.inflight.push_back(super::window::Inflight { kept, ..entry }),
+        let goes_on = |entry: &Entry| entry.stage == Stage::Sent(QoS::AtLeastOnce) && entry.kept().is_some_and(wanted);
+        for entry in window.unacknowledged.take_if(goes_on) {
+            if let Source::Direct(Some(kept)) = entry.source {
+                taken.push(kept);
             }
         }
         for kept in window.queue.take() {

@@ -106,6 +106,9 @@ pub enum Receivers<'a> {
     },
     /// These sessions, whatever they are subscribed to: the ID of each in 8 bytes, big-endian.
     Sessions(#[serde(serialize_with = "at_once")] &'a [u8]),
+    /// As `Subscribers`, from a link. It waits for full queues whose clients are reading, see
+    /// [`Demand::Pace`](crate::Demand::Pace). Since level 14.
+    SubscribersOfMoved(#[serde(borrow)] Matching<'a>),
 }
 
 /// What decides about the subscribers of a message, besides its topic.
@@ -163,6 +166,16 @@ pub enum Addressed {
 /// serde would write a slice byte by byte.
 fn at_once<S: Serializer>(bytes: &&[u8], to: S) -> Result<S::Ok, S::Error> {
     to.serialize_bytes(bytes)
+}
+
+impl<'a> Receivers<'a> {
+    /// Set if subscriptions decide who gets the message.
+    pub(crate) fn matching(self) -> Option<Matching<'a>> {
+        match self {
+            Self::Subscribers(matching) | Self::SubscribersOfMoved(matching) => Some(matching),
+            Self::Session { .. } | Self::Sessions(_) => None,
+        }
+    }
 }
 
 impl Item<'_> {

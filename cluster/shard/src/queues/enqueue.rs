@@ -7,7 +7,7 @@ use rookery_base::topics::name_hash;
 use rookery_storage::messages::Key;
 
 use super::append::{Addressed, Append, AppendRun, Item, Matching, Once, Publish, Receivers};
-use super::queue_limits::{BrokerFill, QueueLimits, WhenFull};
+use super::queue_limits::{Admission, Arrival, WhenFull};
 use super::queued::{Delivery, Queued, QueuedMessage, UNREAD};
 use crate::news::{Fate, Messages};
 use crate::{ClaimKey, Effect, Outcome, Queue, Refusal, ShardState};
@@ -62,8 +62,10 @@ impl ShardState {
         found.clear();
         match publish.to {
             // No index is made for it, because nothing would remove that again.
-            Receivers::Subscribers(_) if !self.tally(broker).has_queues() => {}
-            Receivers::Subscribers(matching) => self.find_subscribers(broker, publish.topic, &matching, found),
+            Receivers::Subscribers(_) | Receivers::SubscribersOfMoved(_) if !self.tally(broker).has_queues() => {}
+            Receivers::Subscribers(matching) | Receivers::SubscribersOfMoved(matching) => {
+                self.find_subscribers(broker, publish.topic, &matching, found)
+            }
             Receivers::Sessions(ids) => {
                 let ids = ids.as_chunks().0.iter().map(|id| QueueId(u64::from_be_bytes(*id)));
                 let known = ids.filter(|id| self.queue(*id).is_some_and(|queue| queue.owner.broker == broker));
@@ -79,7 +81,7 @@ impl ShardState {
             delivery.qos = delivery.qos.min(publish.qos);
             delivery.qos > 0 || delivery.is_shared && self.queue(*queue).is_some_and(Queue::is_named)
         });
-        if let Receivers::Subscribers(Matching { once: Some(once), .. }) = publish.to
+        if let Some(Matching { once: Some(once), .. }) = publish.to.matching()
             && !found.is_empty()
             && !self.queues.seen.is_new(broker, once)
         {
@@ -97,10 +99,11 @@ impl ShardState {
             name.is_some_and(|name| matching.served.chunks(name.len()).any(|served| served == name))
         };
         found.retain_mut(|(queue, delivery)| {
-            if delivery.is_shared {
-                delivery.id = matching.share_key;
+            if !delivery.is_shared {
+                return true;
             }
-            !delivery.is_shared || matching.served.is_empty() || !was_served(queue)
+            delivery.id = matching.share_key;
+            !self.queue(*queue).is_some_and(Queue::is_closed) && (matching.served.is_empty() || !was_served(queue))
         });
     }
 
@@ -125,20 +128,12 @@ impl ShardState {
         to: &Found,
         out: &mut Queued,
     ) {
-        // Nobody could be told of a refusal.
-        let has_no_answer = publish.qos == 0
-            || matches!(
-                publish.to,
-                Receivers::Subscribers(Matching { once: Some(Once::Will(..) | Once::Event(..)), .. })
-            );
-        let limits = match run.limits.when_full {
-            WhenFull::Refuse if has_no_answer => QueueLimits { when_full: WhenFull::DropNewest, ..run.limits },
-            _ => run.limits,
-        };
-        let (topic, content, lifetime) = (publish.topic, publish.content, limits.lifetime(publish.expiry));
-        let message = QueuedMessage { queued_at: at, lifetime, topic, content };
+        let arrival = self.arrival(publish);
+        let admission = Admission { limits: run.limits, fill: run.fill, arrival, has_reserve: self.has_work_queues() };
+        let lifetime = run.limits.lifetime(publish.expiry);
+        let message = QueuedMessage { queued_at: at, lifetime, topic: publish.topic, content: publish.content };
         let mut body = None;
-        let taken = to.iter().filter_map(|&(queue, delivery)| match self.push(queue, &message, limits, run.fill) {
+        let taken = to.iter().filter_map(|&(queue, delivery)| match self.push(queue, &message, admission) {
             Ok(position) => Some((Key { queue, position }, delivery)),
             Err(fate) => {
                 let messages = || Messages::Body(body.get_or_insert_with(|| message.encode()).clone());
@@ -147,8 +142,26 @@ impl ShardState {
             }
         });
         out.add(&message, taken);
-        if run.limits.when_full == WhenFull::Refuse {
-            to.iter().for_each(|(queue, _)| self.refuse_if_full(*queue, run.limits));
+        for &(queue, delivery) in to {
+            // A partition may have a policy of its own.
+            let may_refuse = run.limits.when_full == WhenFull::Refuse || delivery.is_shared;
+            if may_refuse || arrival == Arrival::Moved {
+                self.announce_if_full(queue, run.limits, arrival == Arrival::Moved);
+            }
+        }
+    }
+
+    fn arrival(&self, publish: &Publish<'_>) -> Arrival {
+        match publish.to {
+            _ if publish.qos == 0 => Arrival::Unanswered,
+            Receivers::Subscribers(Matching { once: Some(Once::Will(..) | Once::Event(..)), .. }) => {
+                Arrival::Unanswered
+            }
+            Receivers::SubscribersOfMoved(_) if self.has_work_queues() => Arrival::Moved,
+            Receivers::Session { reason: Addressed::Assigned { .. }, .. } if self.has_work_queues() => {
+                Arrival::Assigned
+            }
+            _ => Arrival::Published,
         }
     }
 
@@ -156,22 +169,21 @@ impl ShardState {
     ///
     /// # Errors
     /// Why the message is dropped.
-    fn push(
-        &mut self,
-        id: QueueId,
-        message: &QueuedMessage<'_>,
-        limits: QueueLimits,
-        fill: BrokerFill,
-    ) -> Result<u64, Fate> {
-        let (oldest, pushed) =
-            self.queues.change(id, |queue| queue.push(message, limits, fill)).ok_or(Fate::QueueFull)?;
-        if (pushed.is_err() || !oldest.is_empty()) && self.end_if_lossless(id) {
+    fn push(&mut self, id: QueueId, message: &QueuedMessage<'_>, admission: Admission) -> Result<u64, Fate> {
+        let (oldest, pushed) = self.queues.change(id, |queue| queue.push(message, admission)).ok_or(Fate::QueueFull)?;
+        if pushed.is_ok() && oldest.is_empty() {
+            return pushed;
+        }
+        if self.end_if_lossless(id) {
             return Err(Fate::SessionEnded);
         }
+        let mut dropped = u64::from(pushed.is_err());
         for positions in oldest {
-            self.queues
-                .report(id, Fate::Displaced, positions.end - positions.start, || Messages::Stored(id, positions));
+            let count = positions.end - positions.start;
+            dropped += count;
+            self.queues.report(id, Fate::Displaced, count, || Messages::Stored(id, positions));
         }
+        self.count_drops(id, dropped, message.queued_at);
         pushed
     }
 

@@ -21,6 +21,8 @@ pub enum Demand {
     Refuse,
     /// Send few of them at a time, because each goes into up to so many queues.
     Fanout(u32),
+    /// Make links wait, because a queue is full and its client is reading. Since level 14.
+    Pace,
 }
 
 impl Demand {
@@ -71,6 +73,10 @@ impl ShardState {
         self.level >= Level::REPLICATED_QUEUES
     }
 
+    pub(crate) fn has_work_queues(&self) -> bool {
+        self.level >= Level::WORK_QUEUES
+    }
+
     /// The options of a session's subscription have changed. `None` stands for no subscription.
     pub(crate) fn note_subscription(
         &mut self,
@@ -86,9 +92,9 @@ impl ShardState {
         let is_queued_now = is_queued(filter, now);
         if is_queued(filter, before) != is_queued_now {
             self.count_filter((broker, filter, Demand::Queue), is_queued_now);
-            if self.limits_refused_by(session.into()).is_some() {
+            if let Some(demand) = self.announced_demand(session.into()) {
                 for part in self.restrictions.narrow(session.into(), filter) {
-                    self.count_filter((broker, &part, Demand::Refuse), is_queued_now);
+                    self.count_filter((broker, &part, demand), is_queued_now);
                 }
             }
         }
@@ -127,8 +133,9 @@ impl ShardState {
             count(key.broker, key.client.clone(), Demand::Queue);
         }
         for (broker, (_, queues)) in &self.queues.refusing {
-            let filters = queues.iter().flat_map(|queue| self.filters_of(*queue));
-            filters.for_each(|filter| count(*broker, filter, Demand::Refuse));
+            for (queue, demand) in queues.iter().filter_map(|id| Some((*id, self.announced_demand(*id)?))) {
+                self.filters_of(queue).into_iter().for_each(|filter| count(*broker, filter, demand));
+            }
         }
         // In sorted order, each insertion finds its path in the processor's cache.
         all.sort_unstable();

@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 
 use rookery_base::ids::{LogIndex, QueueId};
-use rookery_base::topics::{NamedQueue, Partition};
+use rookery_base::topics::{NamedQueue, Partition, QueueOptions};
 use serde::{Deserialize, Serialize};
 
 use super::filters::Demand;
 use super::queue_limits::Bound;
-use crate::{ClaimKey, Outcome, Queue, Refusal, ShardState};
+use crate::{ClaimKey, Command, Outcome, Queue, Refusal, ShardState};
 
 /// What the metadata says about a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,6 +36,43 @@ pub struct NamedPartition {
     pub terms: PartitionTerms,
     /// Its log.
     pub log: Option<QueueId>,
+    /// Stored in a table of its own.
+    #[serde(skip)]
+    pub options: PartitionOptions,
+}
+
+/// What a partition has had since level 14.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PartitionOptions {
+    /// The options of its named queue.
+    pub of_queue: QueueOptions,
+    /// See [`NamedQueue::updates`].
+    pub updates: u64,
+    /// The queue of its dead letters. It begins with the first `max_deliveries`, and stays.
+    pub dead_letters: Option<QueueId>,
+}
+
+impl NamedPartition {
+    /// Its log and its dead letters.
+    pub(crate) fn further_queues(&self) -> impl Iterator<Item = QueueId> + use<> {
+        self.log.into_iter().chain(self.options.dead_letters)
+    }
+
+    /// Whether it has missed a change of its named queue.
+    pub fn is_behind(&self, queue: &NamedQueue) -> bool {
+        self.terms.purges < queue.purges || self.options.updates < queue.updates
+    }
+}
+
+impl Command {
+    /// The command that makes a partition as `queue` says, which the metadata has at the index `as_of`.
+    pub fn for_partition(key: ClaimKey, queue: &NamedQueue, as_of: LogIndex) -> Self {
+        let terms = PartitionTerms::of(queue, as_of);
+        if queue.updates == 0 && queue.options == QueueOptions::default() {
+            return Self::Partition(key, terms);
+        }
+        Self::PartitionWithOptions { key, terms, options: queue.options, updates: queue.updates }
+    }
 }
 
 /// A partition in a backup, without its messages.
@@ -81,7 +118,9 @@ impl ShardState {
         }
         match self.queues.partitions.get_mut(key) {
             Some(known) if known.terms.purges < terms.purges => {
-                known.terms = terms;
+                // Its other terms change only with its options.
+                known.terms.purges = terms.purges;
+                known.terms.as_of = terms.as_of;
                 self.purge(key);
             }
             Some(_) => {}
@@ -96,6 +135,63 @@ impl ShardState {
         Outcome::Subscribed { version: self.queues.filters_version }
     }
 
+    /// As [`ShardState::set_partition`]. Also takes the terms and the options, unless the partition has later ones.
+    pub(crate) fn update_partition(
+        &mut self,
+        key: &ClaimKey,
+        terms: PartitionTerms,
+        (of_queue, updates): (QueueOptions, u64),
+    ) -> Outcome {
+        if !self.has_work_queues() {
+            return Outcome::NoQueuesYet;
+        }
+        let outcome = self.set_partition(key, terms);
+        let Some(partition) = self.queues.partitions.get_mut(key).filter(|it| it.options.updates <= updates) else {
+            return outcome;
+        };
+        partition.terms.bytes = terms.bytes;
+        partition.terms.keep_s = terms.keep_s;
+        let mut dead_letters = partition.options.dead_letters;
+        if dead_letters.is_none() && of_queue.max_deliveries > 0 {
+            dead_letters = Some(QueueId(self.next_epoch().0));
+        }
+        self.set_options(key, PartitionOptions { of_queue, updates, dead_letters });
+        Outcome::Subscribed { version: self.queues.filters_version }
+    }
+
+    /// Makes the queues of a partition follow `options` and its terms.
+    pub(crate) fn set_options(&mut self, key: &ClaimKey, options: PartitionOptions) {
+        let Some(work) = self.work_of(key).map(|(id, _)| id) else { return };
+        let Some(partition) = self.queues.partitions.get_mut(key) else { return };
+        partition.options = options;
+        let NamedPartition { terms: PartitionTerms { bytes, keep_s, .. }, log, .. } = *partition;
+        let reached = self.announced(work).map(|(_, limits)| limits);
+        self.stop_refusing(work);
+        self.queues.change(work, |queue| {
+            queue.set_bound(Bound::Bytes(bytes));
+            queue.change_extras(|extras| {
+                extras.when_full = options.of_queue.when_full;
+                extras.is_closed = options.of_queue.is_replay_only;
+            });
+        });
+        if let Some(limits) = reached
+            && !options.of_queue.is_replay_only
+        {
+            self.announce_if_full(work, limits, false);
+        }
+        if let Some(log) = log {
+            self.queues.change(log, |queue| {
+                queue.set_bound(Bound::Log { bytes, keep_s });
+                queue.look_for_expired();
+            });
+        }
+        if let Some(dead_letters) = options.dead_letters {
+            self.queues.add(dead_letters, key);
+            self.queues.change(dead_letters, |queue| queue.set_bound(Bound::Bytes(bytes)));
+        }
+        self.queues.news.shared.insert(key.clone());
+    }
+
     fn add_partition(&mut self, key: &ClaimKey, SavedPartition { terms, queue, log }: SavedPartition) {
         if self.queues.shared.contains_key(key) || self.add_shared(key, Some(queue.0)).is_none() {
             return;
@@ -107,7 +203,10 @@ impl ShardState {
                 .change(log, |it| it.begin_partition(Bound::Log { bytes: terms.bytes, keep_s: terms.keep_s }, first));
             self.subscribers.set_shared(key, log, true);
         }
-        self.queues.partitions.insert(key.clone(), NamedPartition { terms, log: log.map(|(id, _)| id) });
+        self.queues.partitions.insert(
+            key.clone(),
+            NamedPartition { terms, log: log.map(|(id, _)| id), options: PartitionOptions::default() },
+        );
         self.count_filter((key.broker, &key.client, Demand::Queue), true);
         self.queues.news.shared.insert(key.clone());
     }
@@ -116,7 +215,8 @@ impl ShardState {
     fn purge(&mut self, key: &ClaimKey) {
         let Some(shared) = self.queues.shared.get_mut(key) else { return };
         shared.assigned.clear();
-        for id in [Some(shared.id), self.queues.partitions.get(key).and_then(|it| it.log)].into_iter().flatten() {
+        let further = self.queues.partitions.get(key).map(NamedPartition::further_queues);
+        for id in [shared.id].into_iter().chain(further.into_iter().flatten()) {
             self.change_queue(id, |queue| queue.finish(&queue.waiting().clone(), 0));
         }
         self.queues.news.shared.insert(key.clone());
@@ -126,9 +226,9 @@ impl ShardState {
     pub(crate) fn end_partition(&mut self, key: &ClaimKey) -> Outcome {
         if self.queues.partitions.contains_key(key) {
             self.purge(key);
-            if let Some(log) = self.queues.partitions.remove(key).and_then(|it| it.log) {
-                self.subscribers.set_shared(key, log, false);
-                self.queues.by_id.remove(&log);
+            for id in self.queues.partitions.remove(key).iter().flat_map(NamedPartition::further_queues) {
+                self.subscribers.set_shared(key, id, false);
+                self.queues.by_id.remove(&id);
             }
             self.count_filter((key.broker, &key.client, Demand::Queue), false);
             self.end_shared_if_unused(key);

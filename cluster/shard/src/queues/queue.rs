@@ -9,7 +9,10 @@ use rookery_base::ids::{GroupId, QueueId, is_link_client_id};
 use rookery_storage::messages::Positions;
 use serde::{Deserialize, Serialize};
 
-use super::queue_limits::{Bound, BrokerFill, QueueLimits, QueueSize, WhenFull};
+use super::attempts::Attempts;
+use super::extras::{Drops, QueueExtras};
+use super::filters::Demand;
+use super::queue_limits::{Admission, Arrival, Bound, BrokerFill, QueueLimits, QueueSize, WhenFull};
 use super::queued::QueuedMessage;
 use crate::news::Fate;
 use crate::worker_api::{OpenPublishes, QueueState};
@@ -22,8 +25,12 @@ pub const SEND_WINDOW: u64 = 1 << 15;
 /// What a queue may hold beyond its limits while a connection serves it. That is room for the messages that are on
 /// their way to the client, and for those that the client has finished and the shard has yet to hear of.
 pub const SERVED_SLACK: QueueSize = QueueSize { messages: 2 * SEND_WINDOW, bytes: 16 << 20 };
-/// Further room in a full queue that refuses publishes. Workers go on accepting messages until they hear that it is full.
+/// Further room in a full queue that refuses publishes, or makes links wait. Workers go on accepting messages until they
+/// hear that it is full.
 const REFUSING_SLACK: QueueSize = QueueSize { messages: 1 << 20, bytes: 256 << 20 };
+/// What a queue with a connection may hold however full its broker is, so offline clients cannot take its room. A client
+/// that keeps up stays below it.
+const SERVED_RESERVE: QueueSize = QueueSize { messages: 4096, bytes: 4 << 20 };
 /// The shared queues whose last assignment a session remembers.
 const ASSIGNERS: usize = 4096;
 
@@ -48,6 +55,8 @@ pub struct Queue {
     left_at: UnixMillis,
     /// Boxed, because most sessions have none.
     handshakes: Option<Box<Handshakes>>,
+    #[serde(skip)]
+    extras: Option<Box<QueueExtras>>,
 }
 
 /// What a session must remember for QoS 2.
@@ -131,6 +140,7 @@ impl Queue {
             expiry: Expiry::Never,
             left_at: UnixMillis(0),
             handshakes: None,
+            extras: None,
         }
     }
 
@@ -161,6 +171,51 @@ impl Queue {
 
     pub(crate) fn begin_partition(&mut self, bound: Bound, first: u64) {
         (self.bound, self.next) = (bound, first);
+    }
+
+    pub(crate) fn set_bound(&mut self, bound: Bound) {
+        self.bound = bound;
+    }
+
+    pub(crate) fn extras(&self) -> Option<&QueueExtras> {
+        self.extras.as_deref()
+    }
+
+    pub(crate) fn change_extras<T>(&mut self, change: impl FnOnce(&mut QueueExtras) -> T) -> T {
+        let mut extras = self.extras.take().unwrap_or_default();
+        let result = change(&mut extras);
+        self.extras = Some(extras).filter(|extras| **extras != QueueExtras::default());
+        result
+    }
+
+    /// The messages that it has dropped at a limit.
+    pub fn drops(&self) -> Option<Drops> {
+        self.extras()?.drops
+    }
+
+    /// The history of the job at `position`.
+    pub fn attempts(&self, position: u64) -> Attempts {
+        self.extras().and_then(|extras| extras.attempts.get(&position)).copied().unwrap_or_default()
+    }
+
+    /// The number of its jobs that were delivered and given back.
+    pub fn attempted(&self) -> usize {
+        self.extras().map_or(0, |extras| extras.attempts.len())
+    }
+
+    /// The number of messages that have left it.
+    pub fn finished(&self) -> u64 {
+        self.next - self.size.messages
+    }
+
+    /// Whether it takes no publishes.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.extras().is_some_and(|extras| extras.is_closed)
+    }
+
+    /// Whether a connected client takes its messages, however slowly.
+    fn is_read(&self) -> bool {
+        self.is_served() && !self.extras().is_some_and(|extras| extras.is_stalled)
     }
 
     /// The position of the next message.
@@ -207,10 +262,36 @@ impl Queue {
         if self.is_served() { limits.most + SERVED_SLACK } else { limits.most }
     }
 
-    /// Whether publishes for it must be refused.
-    pub(crate) fn refuses(&self, limits: QueueLimits) -> bool {
-        let (limits, _) = self.bound.apply(self.size, limits, BrokerFill::Room);
-        limits.when_full == WhenFull::Refuse && self.size.reaches(self.room(limits))
+    /// Its own limits, in a broker with `limits`.
+    fn limits(&self, mut limits: QueueLimits, fill: BrokerFill) -> (QueueLimits, BrokerFill) {
+        if let Some(when_full) = self.extras().and_then(|extras| extras.when_full) {
+            limits.when_full = when_full;
+        }
+        self.bound.apply(self.size, limits, fill)
+    }
+
+    /// What workers must do with its messages while it [is full](Queue::is_full).
+    pub(crate) fn demand_when_full(&self, limits: QueueLimits) -> Demand {
+        match self.limits(limits, BrokerFill::Room).0.when_full {
+            WhenFull::Refuse => Demand::Refuse,
+            WhenFull::DropNewest | WhenFull::DropOldest => Demand::Pace,
+        }
+    }
+
+    /// Whether publishes for it must be refused, or links must wait for its client.
+    pub(crate) fn is_full(&self, limits: QueueLimits, is_broker_full: bool) -> bool {
+        let (own, _) = self.limits(limits, BrokerFill::Room);
+        let lacks_broker_room = is_broker_full && self.size.reaches(SERVED_RESERVE);
+        match self.demand_when_full(limits) {
+            Demand::Refuse => self.size.reaches(self.room(own)) || lacks_broker_room,
+            _ => self.is_read() && (self.size.reaches(own.most) || lacks_broker_room),
+        }
+    }
+
+    /// Whether a message from another queue of its partition fits. It takes no further room of the broker.
+    pub(crate) fn has_room_for(&self, message: &QueuedMessage<'_>) -> bool {
+        let Bound::Bytes(most) = self.bound else { return false };
+        self.size.messages == 0 || self.size.bytes + message.bytes() <= most
     }
 
     /// Adds a message. Returns the positions of the messages that it has displaced, and its own position or why it is
@@ -218,20 +299,27 @@ impl Queue {
     pub(crate) fn push(
         &mut self,
         message: &QueuedMessage<'_>,
-        limits: QueueLimits,
-        fill: BrokerFill,
+        admission: Admission,
     ) -> (Vec<Range<u64>>, Result<u64, Fate>) {
-        let (limits, fill) = self.bound.apply(self.size, limits, fill);
-        let (one, mut room) = (QueueSize { messages: 1, bytes: message.bytes() }, self.room(limits));
+        let (limits, fill) = self.limits(admission.limits, admission.fill);
+        let one = QueueSize { messages: 1, bytes: message.bytes() };
+        let mut room = self.room(limits);
+        let is_broker_full = if self.is_served() {
+            fill == BrokerFill::Overfull && (!admission.has_reserve || self.size.reaches(SERVED_RESERVE))
+        } else {
+            fill != BrokerFill::Room
+        };
         let mut displaced = Vec::new();
-        match limits.when_full {
-            WhenFull::Refuse => room = room + REFUSING_SLACK,
-            _ if fill >= if self.is_served() { BrokerFill::Overfull } else { BrokerFill::Full } => {
-                return (displaced, Err(Fate::BrokerFull));
-            }
+        match (admission.arrival, limits.when_full) {
+            (Arrival::Assigned, _) => room = self.size + one,
+            (Arrival::Published | Arrival::Moved, WhenFull::Refuse) => room = room + REFUSING_SLACK,
+            (Arrival::Moved, _) if self.is_read() => room = room + REFUSING_SLACK,
+            _ if is_broker_full => return (displaced, Err(Fate::BrokerFull)),
             // A connection has asked for the waiting messages by their positions, so they must stay.
-            WhenFull::DropOldest if !self.is_served() && !one.exceeds(room) => displaced = self.shrink_to(room - one),
-            WhenFull::DropOldest | WhenFull::DropNewest => {}
+            (_, WhenFull::DropOldest) if !self.is_served() && !one.exceeds(room) => {
+                displaced = self.shrink_to(room - one);
+            }
+            _ => {}
         }
         if (self.size + one).exceeds(room) {
             return (displaced, Err(Fate::QueueFull));
@@ -276,6 +364,9 @@ impl Queue {
             return;
         }
         self.waiting = self.waiting.without(positions);
+        if self.extras.is_some() {
+            self.change_extras(|extras| extras.finish(positions));
+        }
         self.size = QueueSize { messages: self.waiting.count(), bytes: self.size.bytes.saturating_sub(bytes) };
         if self.waiting.is_empty() {
             (self.size.bytes, self.expiry) = (0, Expiry::Never);
@@ -296,6 +387,13 @@ impl Queue {
     /// The oldest messages that may expire, up to the first gap. One whose delivery has begun may not (MQTT-4.3.3-7).
     pub(crate) fn expirable(&self) -> Option<Range<u64>> {
         self.waiting.within(self.sent..u64::MAX).next()
+    }
+
+    /// Its messages may expire earlier than they said.
+    pub(crate) fn look_for_expired(&mut self) {
+        if !self.waiting.is_empty() {
+            self.expiry = Expiry::At(UnixMillis(0));
+        }
     }
 
     /// The oldest message that may expire does so at this time, or never.
@@ -405,6 +503,9 @@ impl Queue {
 
     /// A connection has got the session. For a shared queue: a member is connected.
     pub(crate) fn connection_began(&mut self) {
+        if !self.is_served() && self.extras.is_some() {
+            self.change_extras(|extras| extras.is_stalled = false);
+        }
         self.connection = Connection::Sending;
     }
 

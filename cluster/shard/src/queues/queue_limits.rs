@@ -25,6 +25,29 @@ pub struct QueueLimits {
     pub when_full: WhenFull,
 }
 
+/// Where a message for a queue comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Arrival {
+    /// From a publisher that can be refused.
+    Published,
+    /// From one that cannot be told: it is a will, a client event, or has QoS 0.
+    Unanswered,
+    /// From a link, which keeps its copy and can wait.
+    Moved,
+    /// From a shared queue, which has counted it against the limits already.
+    Assigned,
+}
+
+/// What decides whether a queue takes a message.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Admission {
+    pub limits: QueueLimits,
+    pub fill: BrokerFill,
+    pub arrival: Arrival,
+    /// Whether queues with a connection have a reserve in an overfull broker.
+    pub has_reserve: bool,
+}
+
 /// Which limits a queue has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Bound {
@@ -67,7 +90,7 @@ pub enum BrokerFill {
     /// They have reached it. Only queues that a connection serves take more, so that absent clients do not stop the
     /// others.
     Full,
-    /// They exceed it by an eighth. No queue takes more.
+    /// They exceed it by an eighth. Queues with a connection have only a small reserve.
     Overfull,
 }
 

@@ -120,6 +120,13 @@ impl<'a> QueuedMessage<'a> {
         (self.topic.len() + self.content.len()) as u64
     }
 
+    /// The same message in a broker whose messages may wait for `age` seconds now. 0: no limit.
+    #[must_use]
+    pub fn at_most(&self, age: u32) -> Self {
+        let lifetime = if self.lifetime == 0 || (1..self.lifetime).contains(&age) { age } else { self.lifetime };
+        Self { lifetime, ..*self }
+    }
+
     /// The cluster time at which it leaves its queue. `keep_s` is set for a log, see [`Queue::keep_s`](crate::Queue::keep_s).
     pub(crate) fn leaves(&self, keep_s: Option<u32>) -> Option<UnixMillis> {
         Self { lifetime: keep_s.unwrap_or(self.lifetime), ..*self }.expires()

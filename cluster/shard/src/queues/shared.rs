@@ -1,5 +1,5 @@
 //! Shared queues. A shared subscription has one while it has a member whose session outlives the connection. The queue is
-//! in the shard of the subscription's whole filter. That shard's leader lends the messages to the connected members.
+//! in the shard of the subscription's whole filter. That shard's leader dispatches the messages to the connected members.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,10 +9,14 @@ use rookery_base::topics::validate_filter;
 use rookery_storage::messages::Positions;
 use serde::{Deserialize, Serialize};
 
+use super::attempts::Attempts;
 use super::filters::Demand;
 use crate::news::{Fate, Messages};
 use crate::worker_api::Membership;
-use crate::{ClaimKey, Outcome, Refusal, ShardState};
+use crate::{ClaimKey, Command, Outcome, Queued, Refusal, ShardState, StoredMessage};
+
+/// The jobs of one broker whose attempts a shard stores. Only the leader knows those of further jobs.
+pub const ATTEMPTED_JOBS: usize = 1 << 16;
 
 /// A shared subscription with a queue.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,6 +56,24 @@ pub struct Settlement {
     pub assigned: Vec<Assignment>,
     /// Whether any member is connected.
     pub is_served: bool,
+}
+
+/// The jobs of a shared queue that have failed since the leader's last report. It may be repeated.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailedJobs {
+    /// The queue.
+    pub queue: QueueId,
+    /// Their histories, by position.
+    pub attempts: Vec<(u64, Attempts)>,
+    /// Those that become dead letters.
+    pub exhausted: Vec<StoredMessage>,
+}
+
+impl Command {
+    /// The command that tells a shard what its leader has done with shared queues.
+    pub fn for_settlements(settlements: Vec<Settlement>, failed: Vec<FailedJobs>) -> Self {
+        if failed.is_empty() { Self::Settle(settlements) } else { Self::SettleWithFailures(settlements, failed) }
+    }
 }
 
 /// The filter of a shared subscription without its prefix.
@@ -154,7 +176,7 @@ impl ShardState {
         }
     }
 
-    /// The lender of the queue must look at it, if it is a shared one.
+    /// The dispatcher of the queue must look at it, if it is a shared one.
     pub(crate) fn note_if_shared(&mut self, id: QueueId) {
         if let Some(key) = self.shared_key(id) {
             self.queues.news.shared.insert(key);
@@ -166,7 +188,34 @@ impl ShardState {
         self.queues.shared.get(owner).is_some_and(|shared| shared.id == id).then(|| owner.clone())
     }
 
-    pub(crate) fn settle(&mut self, settlement: Settlement) {
+    pub(crate) fn settle_all(&mut self, all: Vec<Settlement>, failed: Vec<FailedJobs>, queued: &mut Queued) -> Outcome {
+        all.into_iter().for_each(|settlement| self.settle(settlement));
+        for FailedJobs { queue, attempts, exhausted } in failed {
+            self.store_attempts(queue, attempts);
+            if !exhausted.is_empty() {
+                self.move_messages(queue, &exhausted, queued);
+            }
+        }
+        self.queues.note_command();
+        Outcome::Done
+    }
+
+    /// Keeps the histories of jobs that still wait, unless it has later ones.
+    pub(crate) fn store_attempts(&mut self, id: QueueId, all: Vec<(u64, Attempts)>) {
+        let Some(key) = self.shared_key(id).filter(|_| self.has_work_queues()) else { return };
+        let mut room = ATTEMPTED_JOBS.saturating_sub(self.queues.attempted.get(&key.broker).copied().unwrap_or(0));
+        self.queues.change(id, |queue| {
+            for (position, attempts) in all {
+                let known = queue.attempts(position).deliveries;
+                if queue.waiting().contains(position) && known < attempts.deliveries && (known > 0 || room > 0) {
+                    room -= usize::from(known == 0);
+                    queue.change_extras(|extras| extras.attempts.insert(position, attempts));
+                }
+            }
+        });
+    }
+
+    fn settle(&mut self, settlement: Settlement) {
         let Settlement { queue: id, finished, withdrawn, assigned, is_served } = settlement;
         let Some(key) = self.shared_key(id) else { return };
         let Some((shared, queue)) = self.queues.shared.get_mut(&key).zip(self.queues.by_id.get(&id)) else { return };

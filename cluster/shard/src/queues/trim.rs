@@ -33,6 +33,21 @@ enum Next {
     At(UnixMillis),
 }
 
+/// How long the messages of one queue may stay.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Lifetime {
+    /// See [`Queue::keep_s`](crate::Queue::keep_s).
+    keep_s: Option<u32>,
+    /// The broker's `queue_age_s`, which may be lower than when a message came. 0: no limit.
+    age: u32,
+}
+
+impl Lifetime {
+    fn end_of(self, message: &QueuedMessage<'_>) -> Option<UnixMillis> {
+        message.at_most(self.age).leaves(self.keep_s)
+    }
+}
+
 impl Trim {
     /// A queue whose oldest message is at `first`, before any message was looked at.
     pub fn new(queue: QueueId, first: u64) -> Self {
@@ -44,11 +59,11 @@ impl Trim {
         (self.next == Next::Unknown).then_some(self.expired.end)
     }
 
-    /// Looks at the messages from [`Trim::wants`] on. `keep_s` is that of their [`Queue`](crate::Queue::keep_s).
-    pub fn look_at(&mut self, messages: &[Message], keep_s: Option<u32>, now: UnixMillis) {
+    /// Looks at the messages from [`Trim::wants`] on.
+    pub fn look_at(&mut self, messages: &[Message], lifetime: Lifetime, now: UnixMillis) {
         for Message { tag, body } in messages {
             let (position, message) = (self.expired.end, QueuedMessage::decode(body));
-            match message.as_ref().and_then(|message| message.leaves(keep_s)) {
+            match message.as_ref().and_then(|message| lifetime.end_of(message)) {
                 Some(at) if at <= now => {}
                 later => return self.next = later.map_or(Next::Never, Next::At),
             }
@@ -70,6 +85,12 @@ impl ShardState {
     pub fn due_queues(&self, now: UnixMillis) -> impl Iterator<Item = (QueueId, Range<u64>)> {
         let due = self.queues.due.iter().take_while(move |(at, _)| *at <= now);
         due.filter_map(|(_, id)| Some((*id, self.queue(*id)?.expirable().unwrap_or_default())))
+    }
+
+    /// How long the messages of a queue may stay.
+    pub fn lifetime(&self, id: QueueId) -> Lifetime {
+        let Some(queue) = self.queue(id) else { return Lifetime::default() };
+        Lifetime { keep_s: queue.keep_s(), age: self.terms(queue.owner.broker).age.map_or(0, u32::from) }
     }
 
     pub(crate) fn trim(&mut self, trims: Vec<Trim>) -> Outcome {

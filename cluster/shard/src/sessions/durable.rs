@@ -200,6 +200,21 @@ impl ShardState {
         session.home = keep.home.or(session.home()).map(Box::new);
         session.kept_for = Some(expiry);
         let ends = (expiry != u32::MAX).then(|| self.time.saturating_add(u64::from(expiry) * 1000));
+        self.schedule_end(key, ends);
+        true
+    }
+
+    /// Gives an offline session a shorter expiry. The time that it has been offline counts, if the shard has measured it.
+    pub(crate) fn shorten_session(&mut self, key: &ClaimKey, expiry: u32) {
+        let Some(session) = self.sessions.get_mut(key) else { return };
+        let old = session.kept_for.replace(expiry).map_or(0, |old| u64::from(old) * 1000);
+        let left = session.ends.map_or(old, |ends| ends.saturating_sub(self.time));
+        let left = (u64::from(expiry) * 1000).saturating_sub(old.saturating_sub(left));
+        self.schedule_end(key, Some(self.time.saturating_add(left)));
+    }
+
+    fn schedule_end(&mut self, key: &ClaimKey, ends: Option<u64>) {
+        let Some(session) = self.sessions.get_mut(key) else { return };
         // A served session has no expiry, but a snapshot may say otherwise. A second entry in `ending` would never be
         // removed.
         let before = std::mem::replace(&mut session.ends, ends);
@@ -209,7 +224,6 @@ impl ShardState {
             self.ending.insert((ends, key.clone()));
             self.set_timer(ends, Timer::Session(key));
         }
-        true
     }
 
     /// Ends a session, whether it is served or not.

@@ -97,7 +97,7 @@ impl ShardState {
             return;
         }
         // The filters that a full queue announces depend on its restriction.
-        let reached = self.limits_refused_by(queue);
+        let reached = self.announced(queue).map(|(_, limits)| limits);
         self.stop_refusing(queue);
         let old = self.restrictions.bytes_of(session);
         match restriction {
@@ -106,7 +106,7 @@ impl ShardState {
         };
         self.resize_rights(key, old, self.restrictions.bytes_of(session));
         if let Some(limits) = reached {
-            self.refuse_if_full(queue, limits);
+            self.announce_if_full(queue, limits, false);
         }
     }
 

@@ -6,10 +6,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rookery_base::clock::UnixMillis;
 use rookery_base::ids::{BrokerId, Epoch, GroupId, Nonce, QueueId, WorkerId};
+use rookery_base::level::Level;
 use rookery_storage::messages::Positions;
 use serde::{Deserialize, Serialize};
 
-use super::{BorrowOrder, Borrower, InterestChange, Loan, QueueReport, QueueReports, Receipt, Run};
+use super::{Consumer, ConsumerOrder, InterestChange, Job, QueueReport, QueueReports, Receipt, Run};
 
 /// What the driver of feeds tells a worker.
 #[derive(Clone, Debug)]
@@ -21,7 +22,7 @@ pub enum FeedEvent {
     /// Messages for the worker's connections. Each connection gets the positions that it wants once, and in order.
     Messages(Vec<(Nonce, Stretch)>),
     /// Messages of shared queues for the worker's connections.
-    Loans(Vec<(Borrower, Loan)>),
+    Jobs(Vec<(Consumer, Job)>),
     /// The worker calls [`Receipt::done`], which shows that it has handled the earlier events.
     Sync(Arc<Receipt>),
     /// The publishes that the worker must refuse from now on.
@@ -141,6 +142,8 @@ pub trait Sharding: std::fmt::Debug {
     fn shard_of(&self, broker: BrokerId, client: &str) -> GroupId;
     /// The cluster time, by which queued messages expire. `None` until this node has heard it from the others.
     fn time(&self) -> Option<UnixMillis>;
+    /// The level that all nodes support.
+    fn level(&self) -> Level;
 }
 
 /// How a worker reaches the queues in shards. No call blocks; answers arrive as [`FeedEvent`]s.
@@ -150,8 +153,8 @@ pub trait FeedPort {
     fn append(&self, worker: WorkerId, shard: GroupId, seq: u64, runs: Vec<Run>);
     /// Passes on an order of the connection `nonce`. Its messages come as [`FeedEvent::Messages`].
     fn order(&self, shard: GroupId, to: (WorkerId, Nonce), reader: Reader, order: FeedOrder);
-    /// Passes on an order of a member of a shared subscription. Its messages come as [`FeedEvent::Loans`].
-    fn borrow(&self, shard: GroupId, worker: WorkerId, borrower: Borrower, order: BorrowOrder);
+    /// Passes on an order of a member of a shared subscription. Its messages come as [`FeedEvent::Jobs`].
+    fn consume(&self, shard: GroupId, worker: WorkerId, consumer: Consumer, order: ConsumerOrder);
     /// Reads dropped messages that a shard's store still has. Answered by [`FeedEvent::Reports`].
     fn read_dropped(&self, worker: WorkerId, of: (GroupId, BrokerId), wanted: Vec<QueueReport>);
 }

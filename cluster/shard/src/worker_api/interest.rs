@@ -34,6 +34,8 @@ pub enum Holder {
     Shard(GroupId),
     /// The full queues of this shard. Messages of QoS 1 and 2 for them are refused.
     FullQueues(GroupId),
+    /// The full queues of this shard whose clients are reading. Links wait with their messages for them.
+    SlowQueues(GroupId),
     /// Up to so many queues of this shard, which all get the same messages.
     Fanout(GroupId, u32),
 }

@@ -63,6 +63,7 @@ fn settings(limits: &BrokerLimits) -> Settings {
         forward_user_properties: limits.user_properties,
         wills: if limits.wills { WillPolicy::Serve } else { WillPolicy::Ignore },
         client_events: limits.client_events,
+        queue_age: limits.queue_age_s,
         max_session_expiry: limits.session_expiry_max_s,
         max_topic_bytes: usize::from(limits.topic_bytes),
         max_topic_levels: limits.topic_slashes,

@@ -23,13 +23,14 @@ pub use self::load::load;
 pub use self::memory::budgets;
 
 /// Every reason is reported from 0 on. Prometheus sees no increase in a counter that appears with its first value.
-const DROP_REASONS: [DropReason; 22] = [
+const DROP_REASONS: [DropReason; 23] = [
     DropReason::Subscriber(Dropped::TooLarge),
     DropReason::Subscriber(Dropped::SlowSubscriber),
     DropReason::Subscriber(Dropped::QueueFull),
     DropReason::Subscriber(Dropped::Expired),
     DropReason::Subscriber(Dropped::Offline),
     DropReason::Subscriber(Dropped::Forbidden),
+    DropReason::Subscriber(Dropped::SessionEnded),
     DropReason::Displaced,
     DropReason::QueuesFull,
     DropReason::BrokerMemory,

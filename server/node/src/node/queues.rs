@@ -36,6 +36,7 @@ impl FeedsHost for QueueHost {
         let or = |limit: u64, otherwise: u64| if limit == 0 { otherwise } else { limit };
         BrokerQueueLimits {
             each: QueueLimits { most, age: limits.queue_age_s, when_full: limits.queue_full },
+            session_expiry: Some(limits.session_expiry_max_s),
             total: QueueSize {
                 messages: or(limits.queued_messages, u64::MAX),
                 bytes: or(limits.queued_bytes, QUEUED_BYTES),

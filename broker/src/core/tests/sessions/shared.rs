@@ -35,7 +35,9 @@ fn unacknowledged_messages_wait_for_the_next_member() {
     let (conn, sent) = resume(&mut w);
     assert_eq!(sent, NOTHING);
     w.run(Input::Closed { conn: other });
-    assert_eq!(got(&mut w, conn), ["a", "b"]);
+    assert_eq!(got(&mut w, conn), ["b"], "two members have died with the first one, so it steps aside");
+    w.pass(Duration::from_secs(1));
+    assert_eq!(got(&mut w, conn), ["a"]);
     assert_eq!(w.core.stats.dropped, BTreeMap::new());
 }
 

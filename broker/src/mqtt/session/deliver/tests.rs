@@ -63,7 +63,7 @@ fn time_in_the_queue_counts_for_the_expiry() {
     }
     let first = sent(&mut out)[0].packet_id.expect("qos 1");
     let later = Moment(Duration::from_secs(10));
-    s.on_puback(later, &mut out, first).expect("goes on");
+    s.on_puback(later, &mut out, first, ReasonCode::SUCCESS).expect("goes on");
     assert_eq!(s.take_unsent().iter().map(|unsent| unsent.why).collect::<Vec<_>>(), [Dropped::Expired]);
     let rest: Vec<Option<u32>> = sent(&mut out).into_iter().map(|p| p.properties.message_expiry).collect();
     assert_eq!(rest, [Some(20)]);
@@ -121,7 +121,10 @@ fn a_handshake_at_qos_2_occupies_the_window_until_pubcomp() {
     assert_eq!(deliver_twice(&mut s, &mut out, &numbered(4)), Delivery::Queued);
     assert_eq!(sent_any(&mut out), [(1, false, "2".into())]);
     let ack = |id| Ack::new(PacketId::new(id).expect("not zero"), ReasonCode::SUCCESS);
-    assert_eq!(s.on_puback(now, &mut out, ack(1).packet_id).expect_err("wrong").reason, ReasonCode::PROTOCOL_ERROR);
+    assert_eq!(
+        s.on_puback(now, &mut out, ack(1).packet_id, ReasonCode::SUCCESS).expect_err("wrong").reason,
+        ReasonCode::PROTOCOL_ERROR
+    );
     let mut s = session(|_, _| {});
     deliver_twice(&mut s, &mut out, &numbered(2));
     deliver_twice(&mut s, &mut out, &numbered(4));

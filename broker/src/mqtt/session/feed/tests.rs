@@ -70,7 +70,7 @@ impl Client {
     }
 
     fn puback(&mut self, packet_id: u16) {
-        self.session.on_puback(NOW, &mut self.out, id(packet_id)).unwrap();
+        self.session.on_puback(NOW, &mut self.out, id(packet_id), ReasonCode::SUCCESS).unwrap();
     }
 
     fn feed(&mut self) -> &mut Feed {
@@ -103,11 +103,11 @@ fn a_resumed_queue_releases_first_and_marks_what_may_have_been_sent() {
     );
     client.session.on_pubcomp(NOW, &mut client.out, id(4)).unwrap();
     [9, 6].into_iter().for_each(|packet_id| client.puback(packet_id));
-    assert_eq!(client.feed().take_report(false), None, "it can wait");
+    assert_eq!(client.session.take_report(false), None, "it can wait");
     let (finished, completed) = (positions([5..6, 8..9]), positions(Some(3..4)));
     let stop = client.feed().stop(UnixMillis(0), OpenPublishes::default());
     assert_eq!(
-        client.feed().last_reports(stop),
+        client.session.last_reports(stop),
         [Progress {
             finished,
             bytes: 6,
@@ -132,13 +132,13 @@ fn an_identifier_is_used_again_only_when_the_end_of_its_last_use_is_stored() {
         }
         sent += ids.len() as u64;
         ids.into_iter().filter(|id| *id != 1).for_each(|id| client.puback(id));
-        while client.feed().take_report(true).is_some() {
+        while client.session.take_report(true).is_some() {
             client.stored();
         }
     }
     assert_eq!(sent, SEND_WINDOW);
     client.puback(1);
-    assert!(client.feed().take_report(false).is_some(), "a message waits for this report");
+    assert!(client.session.take_report(false).is_some(), "a message waits for this report");
     assert_eq!(client.sent(), []);
     client.stored();
     assert_eq!(client.sent(), [Sent::Publish { id: 1, dup: false }]);
@@ -153,13 +153,13 @@ fn each_pubrel_waits_for_the_report_that_has_its_pubrec() {
         client.session.on_pubrec(NOW, &mut client.out, &Ack::new(id(packet_id), ReasonCode::SUCCESS)).unwrap();
     };
     pubrec(&mut client, 1);
-    assert_eq!(client.feed().take_report(false).unwrap().received, positions(Some(0..1)));
+    assert_eq!(client.session.take_report(false).unwrap().received, positions(Some(0..1)));
     [2, 1].into_iter().for_each(|packet_id| pubrec(&mut client, packet_id));
-    assert_eq!((client.sent(), client.feed().take_report(false)), (vec![], None));
+    assert_eq!((client.sent(), client.session.take_report(false)), (vec![], None));
     client.stored();
     assert_eq!(client.sent(), [Sent::Pubrel(1)]);
     assert!(client.session.on_pubcomp(NOW, &mut client.out, id(2)).is_err());
-    assert_eq!(client.feed().take_report(false).unwrap().received, positions(Some(1..2)));
+    assert_eq!(client.session.take_report(false).unwrap().received, positions(Some(1..2)));
     client.stored();
     assert_eq!(client.sent(), [Sent::Pubrel(2)]);
 }
@@ -176,7 +176,7 @@ fn a_forbidden_message_is_dropped_and_released_if_the_client_may_have_it() {
     client.arrive(0..3, QoS::ExactlyOnce, &[0, 1]);
     assert_eq!(client.sent(), [Sent::Publish { id: 3, dup: false }]);
     assert_eq!(Vec::from_iter(client.session.take_unsent().iter().map(|it| it.why)), [Dropped::Forbidden; 2]);
-    let report = client.feed().take_report(false).unwrap();
+    let report = client.session.take_report(false).unwrap();
     assert_eq!((report.finished, report.received), (positions(Some(0..2)), positions(Some(0..1))));
     client.stored();
     assert_eq!(client.sent(), [Sent::Pubrel(1)]);
@@ -216,4 +216,20 @@ fn messages_beside_the_feed_have_the_other_identifiers() {
         client.puback(id);
     }
     assert!(!client.feed().has_unreported());
+}
+
+#[test]
+fn a_client_is_told_when_one_unacknowledged_message_stops_its_session() {
+    let mut client =
+        Client::new(QueueState { waiting: positions([0..1, 40_000..40_001]), next: 40_001, ..QueueState::default() });
+    client.arrive(0..1, QoS::AtLeastOnce, &[]);
+    assert!(!client.session.has_deadlines(), "nothing waits behind it");
+    client.arrive(40_000..40_001, QoS::AtLeastOnce, &[]);
+    assert_eq!(client.sent(), [Sent::Publish { id: 1, dup: false }]);
+    assert!(client.session.has_deadlines());
+    let mut check = |seconds, is_read| {
+        client.session.check_deadlines(NOW + std::time::Duration::from_secs(seconds), is_read, &mut client.out)
+    };
+    assert_eq!([check(0, true), check(29, true), check(30, false), check(31, true)], [Ok(()); 4]);
+    assert!(check(61, true).unwrap_err().what.contains("still unacknowledged"));
 }

@@ -185,7 +185,8 @@ impl Registry {
                 | Outcome::Subscribed { .. }
                 | Outcome::Resumed(_)
                 | Outcome::NoQueuesYet
-                | Outcome::Note(_),
+                | Outcome::Note(_)
+                | Outcome::Moves { .. },
             ) => {
                 return Vec::from_iter(self.propose_claim(by));
             }

@@ -9,8 +9,8 @@ use rookery_base::ids::QueueId;
 use rookery_base::topics::ReplayFrom;
 use rookery_storage::messages::{Amount, Key, Message, Positions};
 
-use super::queue::{MemberKey, TURN, loan_of};
-use crate::worker_api::{Loan, LoanCredit};
+use super::{MemberKey, TURN, job_of};
+use crate::worker_api::{Job, JobCredit};
 use crate::{ClaimKey, QueuedMessage, ShardState};
 
 /// The times in a queue come from all nodes, and are only nearly in order. So a search ends this much too early, and the
@@ -39,7 +39,7 @@ struct Replay {
     place: Range<u64>,
     /// Older messages are skipped.
     since: UnixMillis,
-    credit: LoanCredit,
+    credit: JobCredit,
     is_due: bool,
 }
 
@@ -63,8 +63,8 @@ impl Replay {
     }
 
     /// Takes the messages that [`Replay::next_turn`] has asked for.
-    fn take(&mut self, from: Key, messages: Vec<Message>) -> Vec<Loan> {
-        let mut loans = Vec::new();
+    fn take(&mut self, from: Key, messages: Vec<Message>) -> Vec<Job> {
+        let mut jobs = Vec::new();
         for (position, Message { body, .. }) in (from.position..).zip(messages) {
             let queued_at = QueuedMessage::decode(&body).map_or(self.since, |message| message.queued_at);
             if !self.place.is_empty() {
@@ -79,11 +79,11 @@ impl Replay {
             }
             self.place = position + 1..position + 1;
             if queued_at >= self.since {
-                self.credit.take(LoanCredit::of(&body));
-                loans.push(loan_of(Key { position, ..from }, body));
+                self.credit.take(JobCredit::of(&body));
+                jobs.push(job_of(Key { position, ..from }, body, None));
             }
         }
-        loans
+        jobs
     }
 }
 
@@ -96,6 +96,10 @@ impl Replays {
         !self.due.is_empty()
     }
 
+    pub fn has(&self, member: MemberKey) -> bool {
+        self.all.contains_key(&member)
+    }
+
     pub fn members(&self) -> impl Iterator<Item = MemberKey> {
         self.all.keys().copied()
     }
@@ -106,7 +110,7 @@ impl Replays {
         members.filter_map(|member| Some(self.all.get(member)?.place.start))
     }
 
-    pub fn open(&mut self, member: MemberKey, partition: ClaimKey, from: ReplayFrom, credit: LoanCredit) {
+    pub fn open(&mut self, member: MemberKey, partition: ClaimKey, from: ReplayFrom, credit: JobCredit) {
         let (place, since) = match from {
             ReplayFrom::Position(position) => (position..position, UnixMillis(0)),
             ReplayFrom::Time(since) => (0..u64::MAX, since),
@@ -116,7 +120,7 @@ impl Replays {
         self.wake([member]);
     }
 
-    pub fn give(&mut self, member: MemberKey, credit: LoanCredit) {
+    pub fn give(&mut self, member: MemberKey, credit: JobCredit) {
         self.all.entry(member).and_modify(|replay| replay.credit.give(credit));
         self.wake([member]);
     }
@@ -161,7 +165,7 @@ impl Replays {
         self.due.drain(..self.due.len().min(TURNS)).collect()
     }
 
-    /// What to read for [`Replays::lend`].
+    /// What to read for [`Replays::dispatch`].
     pub fn look_at(&mut self, member: MemberKey, state: &ShardState) -> Option<(Key, Amount)> {
         let replay = self.all.get_mut(&member)?;
         replay.is_due = false;
@@ -173,15 +177,15 @@ impl Replays {
     }
 
     /// Takes the messages that were read from `from` on, and returns those that the member gets.
-    pub fn lend(&mut self, member: MemberKey, from: Key, messages: Vec<Message>) -> Vec<(MemberKey, Loan)> {
+    pub fn dispatch(&mut self, member: MemberKey, from: Key, messages: Vec<Message>) -> Vec<(MemberKey, Job)> {
         let Some(replay) = self.all.get_mut(&member) else { return Vec::new() };
         if messages.is_empty() {
             self.stalled.insert(member);
             return Vec::new();
         }
-        let loans = replay.take(from, messages);
+        let jobs = replay.take(from, messages);
         self.wake([member]);
-        loans.into_iter().map(|loan| (member, loan)).collect()
+        jobs.into_iter().map(|job| (member, job)).collect()
     }
 }
 
@@ -207,7 +211,7 @@ mod tests {
             let time = |position: u64| UnixMillis(position * 1000 + messages[position as usize].1);
             let kept = Vec::from_iter((0..messages.len() as u64).filter(|position| messages[*position as usize].0));
             let waiting: Positions = kept.iter().map(|position| *position..position + 1).collect();
-            let (since, credit) = (UnixMillis(since), LoanCredit { messages: 1000, bytes: 1 << 20 });
+            let (since, credit) = (UnixMillis(since), JobCredit { messages: 1000, bytes: 1 << 20 });
             let (partition, place) = (ClaimKey::default(), 0..u64::MAX);
             let mut replay = Replay { partition, queue: None, place, since, credit, is_due: false };
 
@@ -215,7 +219,7 @@ mod tests {
             while let Some((position, most)) = replay.next_turn(&waiting, messages.len() as u64) {
                 let body = |at| QueuedMessage { queued_at: time(at), lifetime: 0, topic: "t", content: &[] }.encode();
                 let found = (position..).take(most.messages).map(|at| Message { tag: 0, body: body(at) }).collect();
-                got.extend(replay.take(Key { queue: QueueId(1), position }, found).iter().map(|it| it.lent.position));
+                got.extend(replay.take(Key { queue: QueueId(1), position }, found).iter().map(|it| it.id.position));
                 read += most.messages;
             }
             prop_assert!(read <= got.len() + 30, "{read} reads for {} messages", got.len());

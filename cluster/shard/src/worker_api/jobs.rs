@@ -1,5 +1,5 @@
-//! Between workers and shared queues. A member of a shared subscription *borrows* messages. If it leaves, its unfinished
-//! messages go to another member.
+//! Between workers and shared queues. A message of such a queue is a *job*, and a subscription that takes jobs is a
+//! *consumer*. A consumer finishes each job, or gives it back.
 
 use std::sync::Arc;
 
@@ -9,19 +9,20 @@ use rookery_base::topics::ReplayFrom;
 use serde::{Deserialize, Serialize};
 
 use super::Stretch;
+use crate::{Attempts, Failure};
 
 /// One shared subscription of one connection. Unique in a node's incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Borrower {
+pub struct Consumer {
     /// The connection.
     pub nonce: Nonce,
     /// Counts its shared subscriptions.
     pub number: u32,
 }
 
-/// Who borrows, and from where.
+/// Who consumes, and from which queue.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct BorrowTerms {
+pub struct ConsumerTerms {
     /// The broker.
     pub broker: BrokerId,
     /// The whole filter of the subscription, or the key of a partition.
@@ -34,16 +35,16 @@ pub struct BorrowTerms {
     pub replay: Option<ReplayFrom>,
 }
 
-/// What a borrower may still get. A message comes while both are above 0.
+/// What a consumer may still get. A message comes while both are above 0.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LoanCredit {
+pub struct JobCredit {
     /// Messages.
     pub messages: i64,
     /// Bytes, see [`Stretch::cost_of`].
     pub bytes: i64,
 }
 
-impl LoanCredit {
+impl JobCredit {
     /// What a message with this body takes.
     pub fn of(body: &[u8]) -> Self {
         Self { messages: 1, bytes: Stretch::cost_of(body) as i64 }
@@ -67,20 +68,26 @@ impl LoanCredit {
     }
 }
 
-/// What a borrower tells the leader.
+/// What a consumer tells the leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum BorrowOrder {
+pub enum ConsumerOrder {
     /// It wants messages, also if the subscription has no queue yet.
-    Open { terms: BorrowTerms, credit: LoanCredit },
+    Open { terms: ConsumerTerms, credit: JobCredit },
     /// It has `finished` these messages, and has so much more `credit`.
-    Finish { finished: Vec<Lent>, credit: LoanCredit },
+    Finish { finished: Vec<JobId>, credit: JobCredit },
     /// It has left. It has not touched the assignments after the number `touched`.
     Close { touched: u64 },
+    /// It gives these `jobs` back, and has so much more `credit`. This and the later orders are since level 14.
+    Return { jobs: Vec<(JobId, Failure)>, credit: JobCredit },
+    /// It has these jobs from an earlier link.
+    Hold(Vec<(JobId, JobTerms)>),
+    /// It has unsubscribed, and wants no further jobs. It still answers those that it has.
+    Leave,
 }
 
 /// Names a message of a shared queue.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Lent {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct JobId {
     /// The queue.
     pub queue: QueueId,
     /// The message's position.
@@ -89,15 +96,30 @@ pub struct Lent {
     pub bytes: u32,
 }
 
-/// A message for a borrower.
+/// A message for a consumer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Loan {
+pub struct Job {
     /// The message.
-    pub lent: Lent,
+    pub id: JobId,
     /// Set if the shard has assigned it to this member's session, under this number.
     pub assignment: Option<u64>,
     /// See `sessions::QueuedMessage`.
     pub body: Bytes,
+    /// `None` in a replay, and below level 14. It travels beside the job.
+    #[serde(skip)]
+    pub terms: Option<JobTerms>,
+}
+
+/// What the leader knows about a job.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobTerms {
+    /// Jobs with the same key are done in order, by one consumer at a time. 0: by any consumer.
+    pub key: u32,
+    /// Its earlier deliveries.
+    pub attempts: Attempts,
+    /// Whether an earlier connection of the consumer's session may have begun its QoS 2 delivery. Then the consumer cannot
+    /// give it back.
+    pub may_have_begun: bool,
 }
 
 /// A session joins a shared subscription, or leaves it.

@@ -1,0 +1,158 @@
+//! Queues at their limits, and limits that change while messages wait.
+
+use std::num::NonZeroU32;
+
+use rookery_base::limits::WhenFull;
+use rookery_base::topics::{NamedQueue, QueueOptions};
+use rookery_shard::{BrokerFill, BrokerTerms, Command};
+
+use super::jobs::jobs_queue;
+use super::sessions::{in_shard, publish, resume, subscriber};
+use super::*;
+use crate::mqtt::codec::QoS::AtLeastOnce;
+use crate::mqtt::session::LINK;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+pub(super) fn link_connect() -> Connect {
+    let mut connect = Connect::new(Version::V5, "link");
+    connect.clean_start = false;
+    connect.properties.session_expiry = Some(1 << 20);
+    connect.properties.user_properties.push((LINK.to_owned(), "1".to_owned()));
+    connect
+}
+
+fn message(topic: &str, n: u16, bytes: usize) -> Packet {
+    let (topic, payload) = (topic.into(), vec![0; bytes].into());
+    Packet::Publish(Box::new(Publish { topic, qos: AtLeastOnce, packet_id: Some(id(n)), payload, ..<_>::default() }))
+}
+
+/// Acknowledges what a client has got. Returns how many messages those are.
+fn acknowledge(w: &mut World, conn: ConnKey) -> usize {
+    let sent = w.sent(conn, Version::V5);
+    w.core.drained(w.now, conn);
+    for packet in &sent {
+        let Packet::Publish(publish) = packet else { panic!("{packet:?}") };
+        w.send(conn, &Packet::Puback(Ack::new(publish.packet_id.expect("qos 1"), ReasonCode::SUCCESS)));
+    }
+    sent.len()
+}
+
+/// A link has 40 MB for a connected subscriber whose queue may hold 1 MB.
+fn link_and_subscriber(w: &mut World) -> (ConnKey, ConnKey) {
+    w.shard.limits.most.bytes = 1 << 20;
+    let conn = subscriber(w, "t");
+    let link = w.join(link_connect());
+    for n in 1..=80 {
+        w.send(link, &message("t", n, 500_000));
+    }
+    (link, conn)
+}
+
+#[test]
+fn a_link_waits_for_a_subscriber_that_is_reading() {
+    let mut w = World::new();
+    let (link, conn) = link_and_subscriber(&mut w);
+    assert!(!w.core.wants_read(link));
+    assert_eq!(publish(&mut w, AtLeastOnce, "other publishers go on"), ["puback"]);
+    let mut got = 0;
+    for _ in 0..200 {
+        got += acknowledge(&mut w, conn);
+        w.pass(SECOND);
+    }
+    assert_eq!((got, w.sent(link, Version::V5).len()), (81, 80));
+    assert!(w.core.stats.dropped.is_empty());
+}
+
+#[test]
+fn a_link_stops_waiting_for_a_subscriber_that_has_left_or_stalled() {
+    for has_left in [true, false] {
+        let mut w = World::new();
+        let (link, conn) = link_and_subscriber(&mut w);
+        let (queue, finished) = w.shard.state().paced_queues().next().expect("a full queue");
+        if has_left {
+            w.run(Input::Closed { conn });
+        } else {
+            w.shard.apply(&Command::Stalled(queue, finished));
+        }
+        w.pass(SECOND);
+        w.pass(SECOND);
+        assert_eq!(w.sent(link, Version::V5).len(), 80);
+        let counted = w.core.stats.dropped[&DropReason::Subscriber(Dropped::QueueFull)];
+        assert_eq!(
+            w.shard.state().queue(queue).and_then(|queue| queue.drops()).map(|drops| drops.count),
+            Some(counted)
+        );
+    }
+}
+
+#[test]
+fn offline_sessions_do_not_take_the_room_of_a_connected_one() {
+    let mut w = World::new();
+    let conn = subscriber(&mut w, "t");
+    w.shard.fill = BrokerFill::Overfull;
+    publish(&mut w, AtLeastOnce, "connected");
+    assert_eq!(acknowledge(&mut w, conn), 1);
+    w.run(Input::Closed { conn });
+    publish(&mut w, AtLeastOnce, "offline");
+    assert_eq!(w.core.stats.dropped, BTreeMap::from([(DropReason::QueuesFull, 1)]));
+}
+
+#[test]
+fn a_lowered_age_applies_to_what_waits() {
+    for is_trimmed in [true, false] {
+        let mut w = World::new();
+        let conn = subscriber(&mut w, "t");
+        w.run(Input::Closed { conn });
+        publish(&mut w, AtLeastOnce, "old");
+        w.pass(30 * SECOND);
+        publish(&mut w, AtLeastOnce, "new");
+        let mut admitted = World::admitted("s");
+        if is_trimmed {
+            w.shard.apply(&Command::Terms(B, BrokerTerms { age: NonZeroU32::new(20), ..BrokerTerms::default() }));
+            w.pass(SECOND);
+            assert_eq!(in_shard(&w, "s").expect("the session").queued, 1);
+        } else {
+            Arc::make_mut(&mut admitted.settings).queue_age = 20;
+        }
+        assert_eq!(sessions::resume_as(&mut w, admitted, sessions::durable(false)).1, ["new"]);
+        assert_eq!(w.core.stats.dropped, BTreeMap::from([(DropReason::Subscriber(Dropped::Expired), 1)]));
+    }
+}
+
+#[test]
+fn a_lowered_session_expiry_applies_to_offline_sessions() {
+    let mut w = World::new();
+    let conn = subscriber(&mut w, "t");
+    w.run(Input::Closed { conn });
+    w.pass(30 * SECOND);
+    w.shard.apply(&Command::Terms(B, BrokerTerms { session_expiry: Some(40), ..BrokerTerms::default() }));
+    w.pass(9 * SECOND);
+    assert!(in_shard(&w, "s").is_some());
+    w.pass(2 * SECOND);
+    assert!(in_shard(&w, "s").is_none());
+}
+
+#[test]
+fn a_named_queue_has_its_own_policy_when_full() {
+    let mut w = World::new();
+    let conn = subscriber(&mut w, "t");
+    w.run(Input::Closed { conn });
+    w.shard.limits.most.messages = 1;
+    let with = |when_full, updates| NamedQueue {
+        partition_bytes: 1024,
+        updates,
+        ..jobs_queue(1, QueueOptions { when_full, ..QueueOptions::default() })
+    };
+    let office = w.join(Connect::new(Version::V5, "office"));
+    let post = |w: &mut World, topic| {
+        w.send(office, &message(topic, 1, 600));
+        matches!(&w.sent(office, Version::V5)[..], [Packet::Puback(ack)] if !ack.reason.is_error())
+    };
+    w.set_queue(&with(Some(WhenFull::Refuse), 0));
+    assert_eq!(["j/x", "j/x", "j/x", "t", "t"].map(|topic| post(&mut w, topic)), [true, true, false, true, true]);
+    w.set_queue(&with(None, 1));
+    assert!(post(&mut w, "j/x"));
+    assert_eq!(w.core.stats.dropped, BTreeMap::from([(DropReason::Subscriber(Dropped::QueueFull), 2)]));
+    assert_eq!(resume(&mut w).1.len(), 1);
+}

@@ -1,0 +1,126 @@
+//! The one record of the deliveries that a client has yet to acknowledge, wherever their messages come from.
+//!
+//! Only an acknowledgement or a counted drop finishes a message. If the connection ends first, the message is still owed,
+//! and its [`Source`] says who keeps it.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use super::jobs::SentJob;
+use super::message::{Kept, Stored};
+use crate::mqtt::codec::{PacketId, QoS};
+
+/// The stage of a delivery.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stage {
+    /// PUBLISH was sent. The client must answer with PUBACK or PUBREC.
+    Sent(QoS),
+    /// PUBREC came. PUBREL waits until the shard has stored the report of the [`Feed`](super::Feed) with this number.
+    Reporting(u32),
+    /// PUBREL was sent. The client must answer with PUBCOMP.
+    Releasing,
+}
+
+/// Where a message comes from, and who must hear of its acknowledgement.
+#[derive(Debug)]
+pub(super) enum Source {
+    /// From its publisher, or it is finished except for PUBCOMP. The message is kept if another member of its shared
+    /// subscription may have to get it.
+    Direct(Option<Box<Kept>>),
+    /// From the session's queue. The next connection gets it again.
+    Queue {
+        position: u64,
+        /// What it counts in the queue.
+        bytes: u32,
+        /// The message, if it is traced.
+        traced: Option<Arc<Stored>>,
+    },
+    /// From a shared or named queue. Any consumer may get it again.
+    Job(Box<SentJob>),
+}
+
+#[derive(Debug)]
+pub(super) struct Entry {
+    pub id: PacketId,
+    pub stage: Stage,
+    pub source: Source,
+}
+
+/// In the order in which they were sent (MQTT-4.6.0-1).
+#[derive(Debug, Default)]
+pub(super) struct Unacknowledged(VecDeque<Entry>);
+
+impl Entry {
+    /// The message, if it goes to another member of its shared subscription without a queue.
+    pub fn kept(&self) -> Option<&Kept> {
+        if let Source::Direct(kept) = &self.source { kept.as_deref() } else { None }
+    }
+
+    /// Its position in the session's queue.
+    pub fn position(&self) -> Option<u64> {
+        if let Source::Queue { position, .. } = self.source { Some(position) } else { None }
+    }
+
+    pub fn job(&self) -> Option<&SentJob> {
+        if let Source::Job(job) = &self.source { Some(job) } else { None }
+    }
+
+    pub fn job_mut(&mut self) -> Option<&mut SentJob> {
+        if let Source::Job(job) = &mut self.source { Some(job) } else { None }
+    }
+}
+
+impl Unacknowledged {
+    pub fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = &Entry> {
+        self.0.iter()
+    }
+
+    pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Entry> {
+        self.0.iter_mut()
+    }
+
+    pub fn push(&mut self, id: PacketId, stage: Stage, source: Source) {
+        self.0.push_back(Entry { id, stage, source });
+    }
+
+    /// Identifiers usually follow each other, and clients answer in order (MQTT-4.6.0-2, MQTT-4.6.0-3).
+    fn find(&self, id: PacketId) -> Option<usize> {
+        let usual = usize::from(id.get().wrapping_sub(self.0.front()?.id.get()));
+        if self.0.get(usual).is_some_and(|entry| entry.id == id) {
+            return Some(usual);
+        }
+        self.0.iter().position(|entry| entry.id == id)
+    }
+
+    pub fn get(&self, id: PacketId) -> Option<&Entry> {
+        self.0.get(self.find(id)?)
+    }
+
+    pub fn get_mut(&mut self, id: PacketId) -> Option<&mut Entry> {
+        let at = self.find(id)?;
+        self.0.get_mut(at)
+    }
+
+    pub fn remove(&mut self, id: PacketId) -> Option<Entry> {
+        match self.find(id)? {
+            0 => self.0.pop_front(),
+            at => self.0.remove(at),
+        }
+    }
+
+    /// Removes and returns the entries for which `is_taken` holds.
+    pub fn take_if(&mut self, is_taken: impl Fn(&Entry) -> bool) -> VecDeque<Entry> {
+        let (taken, left) = std::mem::take(&mut self.0).into_iter().partition(is_taken);
+        self.0 = left;
+        taken
+    }
+
+    /// The first position of the session's queue that is among them.
+    pub fn first_position(&self) -> Option<u64> {
+        self.iter().filter_map(Entry::position).min()
+    }
+}

@@ -1,0 +1,129 @@
+//! What queues have had since level 14. A snapshot has it in tables of its own, behind the released layout.
+
+use std::collections::BTreeMap;
+
+use rookery_base::clock::UnixMillis;
+use rookery_base::ids::{BrokerId, ClientId, QueueId};
+use rookery_base::limits::WhenFull;
+use rookery_storage::messages::Positions;
+use serde::{Deserialize, Serialize};
+
+use super::Queues;
+use super::attempts::Attempts;
+use super::partitions::PartitionOptions;
+use super::terms::BrokerTerms;
+use crate::{ClaimKey, ShardState};
+
+/// A drop after so many milliseconds without any counts as a first one again.
+const QUIET_MILLIS: u64 = 3_600_000;
+
+/// What few queues have.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct QueueExtras {
+    /// Replaces the broker's policy.
+    pub when_full: Option<WhenFull>,
+    /// Whether it takes no publishes, because its partition is only for replays.
+    pub is_closed: bool,
+    /// Whether its connected consumers have stopped taking messages. Links do not wait for such a queue.
+    pub is_stalled: bool,
+    pub drops: Option<Drops>,
+    /// The jobs that were delivered and not acknowledged, by position.
+    pub attempts: BTreeMap<u64, Attempts>,
+}
+
+/// The messages that one queue has dropped at a limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Drops {
+    /// Their number.
+    pub count: u64,
+    /// The cluster time of the first one.
+    pub first_at: UnixMillis,
+    /// The cluster time of the last one.
+    pub last_at: UnixMillis,
+}
+
+/// What a shard knows about the queues of one broker.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct BrokerExtras {
+    pub terms: BrokerTerms,
+    /// When one of them last dropped a message at a limit, and its owner.
+    pub last_drop: Option<(UnixMillis, ClientId)>,
+}
+
+/// The tables of a snapshot.
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Tables {
+    queues: BTreeMap<QueueId, QueueExtras>,
+    partitions: BTreeMap<ClaimKey, PartitionOptions>,
+    brokers: BTreeMap<BrokerId, BrokerExtras>,
+}
+
+impl QueueExtras {
+    /// These messages have left the queue.
+    pub fn finish(&mut self, positions: &Positions) {
+        self.is_stalled = false;
+        for range in positions.ranges() {
+            while let Some((&position, _)) = self.attempts.range(range.clone()).next() {
+                self.attempts.remove(&position);
+            }
+        }
+    }
+
+    /// Counts drops. Returns whether they are the first, or the first after a long time.
+    pub fn count_drops(&mut self, count: u64, at: UnixMillis) -> bool {
+        let is_first = self.drops.is_none_or(|drops| at.0.saturating_sub(drops.last_at.0) >= QUIET_MILLIS);
+        let drops = self.drops.get_or_insert(Drops { count: 0, first_at: at, last_at: at });
+        drops.count = drops.count.saturating_add(count);
+        drops.last_at = at;
+        is_first
+    }
+}
+
+impl Queues {
+    pub(crate) fn tables(&self) -> Tables {
+        let queues = self.by_id.iter().filter_map(|(id, queue)| Some((*id, queue.extras()?.clone())));
+        let partitions = self.partitions.iter().map(|(key, partition)| (key.clone(), partition.options));
+        Tables {
+            queues: queues.collect(),
+            partitions: partitions.filter(|(_, options)| *options != PartitionOptions::default()).collect(),
+            brokers: self.brokers.clone(),
+        }
+    }
+
+    pub(crate) fn take_tables(&mut self, tables: Tables) {
+        for (id, extras) in tables.queues {
+            if let Some(queue) = self.by_id.get_mut(&id) {
+                queue.change_extras(|own| *own = extras);
+            }
+        }
+        for (key, options) in tables.partitions {
+            if let Some(partition) = self.partitions.get_mut(&key) {
+                partition.options = options;
+            }
+        }
+        self.brokers = tables.brokers;
+    }
+}
+
+impl ShardState {
+    /// The brokers whose queues have dropped messages at a limit, each with the time and the owner of its last drop.
+    pub fn last_drops(&self) -> impl Iterator<Item = (BrokerId, UnixMillis, &ClientId)> {
+        self.queues.brokers.iter().filter_map(|(broker, extras)| {
+            let (at, owner) = extras.last_drop.as_ref()?;
+            Some((*broker, *at, owner))
+        })
+    }
+
+    /// A queue has dropped so many messages at a limit.
+    pub(crate) fn count_drops(&mut self, id: QueueId, count: u64, at: UnixMillis) {
+        if !self.has_work_queues() {
+            return;
+        }
+        // A log is meant to lose its oldest messages.
+        let Some(queue) = self.queues.by_id.get_mut(&id).filter(|queue| queue.keep_s().is_none()) else { return };
+        if queue.change_extras(|extras| extras.count_drops(count, at)) {
+            self.queues.news.add_first_drop(&queue.owner);
+        }
+        self.queues.brokers.entry(queue.owner.broker).or_default().last_drop = Some((at, queue.owner.client.clone()));
+    }
+}

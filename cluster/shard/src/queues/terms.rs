@@ -1,0 +1,92 @@
+//! `Terms`: the limits of a broker that also apply to what already waits.
+
+use std::num::NonZeroU32;
+
+use rookery_base::ids::{BrokerId, QueueId, is_link_client_id};
+use serde::{Deserialize, Serialize};
+
+use crate::notes::NoteId;
+use crate::{ClaimKey, Outcome, Queue, ShardState};
+
+/// The client IDs of push subscriptions begin with this.
+const PUSH_PREFIX: &str = "$push/";
+
+/// What the shard's leader has last told it about a broker.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BrokerTerms {
+    /// How long a message may wait, seconds.
+    pub age: Option<NonZeroU32>,
+    /// How long a session may be offline, seconds.
+    pub session_expiry: Option<u32>,
+    /// Whether its queues in all shards together have reached their limit.
+    pub is_full: bool,
+}
+
+fn is_lower<T: Ord>(new: Option<T>, old: Option<T>) -> bool {
+    new.is_some_and(|new| old.is_none_or(|old| new < old))
+}
+
+impl ShardState {
+    /// The terms of a broker.
+    pub fn terms(&self, broker: BrokerId) -> BrokerTerms {
+        self.queues.brokers.get(&broker).map(|extras| extras.terms).unwrap_or_default()
+    }
+
+    /// The brokers that have queues in this shard.
+    pub fn brokers_with_queues(&self) -> impl Iterator<Item = BrokerId> {
+        self.tallies.iter().filter(|(_, tally)| tally.has_queues()).map(|(broker, _)| *broker)
+    }
+
+    pub(crate) fn set_terms(&mut self, broker: BrokerId, terms: BrokerTerms) -> Outcome {
+        if !self.has_work_queues() || !self.tally(broker).has_queues() {
+            return Outcome::Done;
+        }
+        let old = std::mem::replace(&mut self.queues.brokers.entry(broker).or_default().terms, terms);
+        if is_lower(terms.age, old.age) {
+            for id in self.queues_of(broker) {
+                self.queues.change(id, Queue::look_for_expired);
+            }
+        }
+        if let Some(most) = terms.session_expiry
+            && is_lower(terms.session_expiry, old.session_expiry)
+        {
+            self.shorten_sessions(broker, most);
+        }
+        if old.is_full && !terms.is_full {
+            for id in self.full_queues_of(broker) {
+                self.admit_if_room(id);
+            }
+        }
+        self.queues.note_command();
+        Outcome::Done
+    }
+
+    fn queues_of(&self, broker: BrokerId) -> Vec<QueueId> {
+        let first = ClaimKey { broker, client: "".into() };
+        let sessions = self.sessions.range(&first..).take_while(|(key, _)| key.broker == broker);
+        let shared = self.queues.shared.range(&first..).take_while(|(key, _)| key.broker == broker);
+        let partitions = self.queues.partitions.range(&first..).take_while(|(key, _)| key.broker == broker);
+        let mut all = Vec::from_iter(sessions.map(|(_, session)| session.id.into()));
+        all.extend(shared.map(|(_, shared)| shared.id));
+        all.extend(partitions.filter_map(|(_, partition)| partition.options.dead_letters));
+        all
+    }
+
+    /// Lowers the expiry of the broker's offline sessions. Those of links, push subscriptions and reliable hub clients
+    /// have an expiry of their own.
+    fn shorten_sessions(&mut self, broker: BrokerId, most: u32) {
+        let first = ClaimKey { broker, client: "".into() };
+        let mut longer = Vec::new();
+        for (key, session) in self.sessions.range(first..).take_while(|(key, _)| key.broker == broker) {
+            let is_exempt = is_link_client_id(&key.client)
+                || key.client.starts_with(PUSH_PREFIX)
+                || self.note(NoteId::Session(session.id)).is_some_and(|note| note.is_lossless);
+            if !is_exempt && self.holder(key).is_none() && session.kept_for.is_some_and(|expiry| expiry > most) {
+                longer.push(key.clone());
+            }
+        }
+        for key in longer {
+            self.shorten_session(&key, most);
+        }
+    }
+}

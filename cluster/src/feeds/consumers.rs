@@ -1,0 +1,167 @@
+//! PURE. The consumers of a node in one shard, and the jobs that they have. A new leader knows nothing of them. It is told
+//! all of this, so that it gives no job to a second consumer.
+
+use std::collections::BTreeMap;
+
+use rookery_base::ids::{QueueId, WorkerId};
+use rookery_base::topics::ReplayFrom;
+use rookery_shard::worker_api::{Consumer, ConsumerOrder, ConsumerTerms, Job, JobCredit, JobId, JobTerms};
+use rookery_storage::messages::Positions;
+
+use super::wire::Request;
+
+/// Most jobs in one order of a new link.
+const JOBS_PER_ORDER: usize = 2048;
+
+#[derive(Debug, Default)]
+pub(super) struct Consumers {
+    all: BTreeMap<Consumer, Consuming>,
+    /// Whether a leader has sent [`JobTerms`]. Until then, it may be of a release that lacks the later orders.
+    has_seen_terms: bool,
+}
+
+#[derive(Debug)]
+struct Consuming {
+    worker: WorkerId,
+    terms: ConsumerTerms,
+    credit: JobCredit,
+    state: State,
+    /// The jobs that it has. Its credit bounds them.
+    held: BTreeMap<JobId, JobTerms>,
+    /// The jobs that it has finished, until the leader confirms them. Without [`JobTerms`]: until a link takes them.
+    finished: BTreeMap<(QueueId, u64), u32>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    Open,
+    Leaving,
+    /// It stays only for its finished jobs.
+    Closed,
+}
+
+impl Consumers {
+    /// Notes an order of a worker. Returns what the leader gets, if `is_linked`.
+    pub fn on_order(
+        &mut self,
+        (worker, consumer): (WorkerId, Consumer),
+        order: ConsumerOrder,
+        is_linked: bool,
+    ) -> Option<ConsumerOrder> {
+        if let ConsumerOrder::Open { terms, credit } = &order {
+            let (held, finished) = (BTreeMap::new(), BTreeMap::new());
+            let new = Consuming { worker, terms: terms.clone(), credit: *credit, state: State::Open, held, finished };
+            self.all.insert(consumer, new);
+        }
+        let known = self.all.get_mut(&consumer)?;
+        match &order {
+            ConsumerOrder::Open { .. } | ConsumerOrder::Hold(_) => {}
+            ConsumerOrder::Finish { finished, credit } => {
+                known.credit.give(*credit);
+                for job in finished.iter().filter(|_| known.terms.replay.is_none()) {
+                    if known.held.remove(job).is_some() || !is_linked {
+                        known.finished.insert((job.queue, job.position), job.bytes);
+                    }
+                }
+            }
+            ConsumerOrder::Return { jobs, credit } => {
+                known.credit.give(*credit);
+                jobs.iter().for_each(|(job, _)| _ = known.held.remove(job));
+                if !self.has_seen_terms {
+                    // Such a leader takes the jobs back only when the consumer closes.
+                    return Some(ConsumerOrder::Finish { finished: Vec::new(), credit: *credit });
+                }
+            }
+            ConsumerOrder::Leave => {
+                known.state = State::Leaving;
+                if !self.has_seen_terms {
+                    let mut credit = JobCredit::default();
+                    credit.take(std::mem::take(&mut known.credit));
+                    return Some(ConsumerOrder::Finish { finished: Vec::new(), credit });
+                }
+            }
+            ConsumerOrder::Close { .. } => {
+                known.state = State::Closed;
+                known.held.clear();
+                self.forget_if_over(consumer);
+            }
+        }
+        Some(order)
+    }
+
+    fn forget_if_over(&mut self, consumer: Consumer) {
+        if self.all.get(&consumer).is_some_and(|known| known.state == State::Closed && known.finished.is_empty()) {
+            self.all.remove(&consumer);
+        }
+    }
+
+    /// Sorts jobs by the workers of their consumers. Those of closed consumers are left out.
+    pub fn on_jobs(&mut self, jobs: impl Iterator<Item = (Consumer, Job)>) -> BTreeMap<WorkerId, Vec<(Consumer, Job)>> {
+        let mut by_worker = BTreeMap::<_, Vec<_>>::new();
+        for (consumer, job) in jobs {
+            self.has_seen_terms |= job.terms.is_some();
+            let Some(known) = self.all.get_mut(&consumer).filter(|known| known.state != State::Closed) else {
+                continue;
+            };
+            known.credit.take(JobCredit::of(&job.body));
+            if let Some(from) = &mut known.terms.replay {
+                *from = ReplayFrom::Position(job.id.position + 1);
+            }
+            if let Some(terms) = job.terms {
+                known.held.insert(job.id, JobTerms { may_have_begun: job.assignment.is_some(), ..terms });
+            }
+            by_worker.entry(known.worker).or_default().push((consumer, job));
+        }
+        by_worker
+    }
+
+    pub fn on_confirmed(&mut self, all: Vec<(Consumer, QueueId, Positions)>) {
+        for (consumer, queue, positions) in all {
+            let Some(known) = self.all.get_mut(&consumer) else { continue };
+            for position in positions.ranges().iter().cloned().flatten() {
+                known.finished.remove(&(queue, position));
+            }
+            self.forget_if_over(consumer);
+        }
+    }
+
+    /// The first requests of a new link.
+    pub fn begin_link(&mut self) -> Vec<Request> {
+        let mut requests = Vec::new();
+        for (consumer, known) in &mut self.all {
+            requests.extend(known.introduce(self.has_seen_terms).into_iter().map(|it| Request::Consume(*consumer, it)));
+            if !self.has_seen_terms {
+                known.finished.clear();
+            }
+        }
+        self.all.retain(|_, known| known.state != State::Closed || !known.finished.is_empty());
+        requests
+    }
+}
+
+impl Consuming {
+    fn introduce(&self, has_seen_terms: bool) -> Vec<ConsumerOrder> {
+        let mut terms = self.terms.clone();
+        if self.state != State::Open {
+            // It must not replace a later consumer of its session.
+            terms.session = None;
+        }
+        // It has no credit until the leader knows its jobs.
+        let mut orders = vec![ConsumerOrder::Open { terms, credit: JobCredit::default() }];
+        // The shard itself knows the assigned ones.
+        let held = Vec::from_iter(
+            self.held.iter().filter(|(_, terms)| !terms.may_have_begun).map(|(job, terms)| (*job, *terms)),
+        );
+        orders.extend(held.chunks(JOBS_PER_ORDER).map(|some| ConsumerOrder::Hold(some.to_vec())));
+        let finished = self.finished.iter().map(|(&(queue, position), &bytes)| JobId { queue, position, bytes });
+        for some in Vec::from_iter(finished).chunks(JOBS_PER_ORDER) {
+            orders.push(ConsumerOrder::Finish { finished: some.to_vec(), credit: JobCredit::default() });
+        }
+        match self.state {
+            State::Open => orders.push(ConsumerOrder::Finish { finished: Vec::new(), credit: self.credit }),
+            State::Leaving => orders.extend(has_seen_terms.then_some(ConsumerOrder::Leave)),
+            State::Closed => orders.push(ConsumerOrder::Close { touched: u64::MAX }),
+        }
+        orders
+    }
+}
