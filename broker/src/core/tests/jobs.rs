@@ -430,3 +430,20 @@ fn a_queue_that_handles_failures_grants_qos_1() {
     worker.read(&mut w);
     assert_eq!((worker.granted, worker.jobs[0].qos), (Some(ReasonCode::GRANTED_QOS_1), AtLeastOnce));
 }
+
+#[test]
+fn qos_2_jobs_that_were_assigned_before_a_crash_move_on_when_their_worker_unsubscribes() {
+    let mut w = world(QueueOptions::default());
+    let all = Vec::from_iter((0..12).map(|n| n.to_string()));
+    post_as(&mut w, ExactlyOnce, &Vec::from_iter(all.iter().map(|job| ("x", &**job))));
+    let mut connect = sessions::durable(false);
+    connect.properties.receive_maximum = NonZeroU16::new(2);
+    Worker::with(&mut w, connect.clone(), JOBS, ExactlyOnce);
+    w.fail_over();
+    let conn = w.join(connect);
+    let filters = vec![JOBS.into()];
+    w.send(conn, &Packet::Unsubscribe(Unsubscribe { packet_id: id(2), filters, user_properties: Vec::new() }));
+    let others = Worker::new(&mut w, "other").read(&mut w).len() as u64;
+    let own = sessions::in_shard(&w, "s").expect("its session");
+    assert_eq!((others + u64::from(own.queued + own.unacknowledged), waiting(&w)), (12, others));
+}

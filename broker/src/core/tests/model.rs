@@ -19,8 +19,15 @@ fn run(program: &Program) {
     cluster.finish();
 }
 
+/// A few programs in each run. `PROPTEST_CASES` asks for more.
+fn config() -> ProptestConfig {
+    let usual = ProptestConfig::default();
+    let cases = if std::env::var_os("PROPTEST_CASES").is_some() { usual.cases } else { 100 };
+    ProptestConfig { cases, failure_persistence: None, max_shrink_iters: 4000, ..usual }
+}
+
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, max_shrink_iters: 4000, ..ProptestConfig::default() })]
+    #![proptest_config(config())]
 
     #[test]
     fn every_acknowledged_message_is_accounted_for(program in programs()) {

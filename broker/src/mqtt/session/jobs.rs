@@ -355,9 +355,11 @@ impl Session {
         jobs.assigned.push_back((number, job));
     }
 
-    /// Whether the next assigned job may go into the session's queue. A slow client does not hoard them there.
+    /// Whether the next assigned job may go into the session's queue. A slow client does not hoard them there. But one
+    /// that may be there already must not be given back, so it does not wait.
     pub fn has_room_for_assigned(&self) -> bool {
-        !self.jobs.assigned.is_empty() && self.feed().is_some_and(|feed| feed.waiting().0 == 0)
+        let Some((_, next)) = self.jobs.assigned.front() else { return false };
+        next.terms.is_some_and(|terms| terms.may_have_begun) || self.feed().is_some_and(|feed| feed.waiting().0 == 0)
     }
 
     /// The next assigned job. Call [`Session::assigned_is_queued`] for each, in order.

@@ -208,7 +208,9 @@ impl Dispatcher {
         let Some((member, jobs)) = self.members.remove(key) else { return };
         self.unsettled.assigning.retain(|assigning| assigning.member != key);
         if let Some((committed, own_after)) = self.committed.as_ref().zip(member.own_after) {
-            let untouched = member.assignments(&committed.assigned, touched.max(own_after));
+            // A session that has unsubscribed would never come for those of its earlier connections.
+            let after = if member.is_leaving { touched } else { touched.max(own_after) };
+            let untouched = member.assignments(&committed.assigned, after);
             self.unsettled.withdrawn.extend(untouched.map(|(number, _)| number));
         }
         for (position, known) in jobs {

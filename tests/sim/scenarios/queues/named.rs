@@ -74,16 +74,17 @@ fn a_queue_fills_without_subscribers_and_outlives_a_power_failure_of_all_nodes()
 
 #[test]
 #[ignore = "cluster: a further scenario"]
-fn a_worker_that_came_before_its_queue_must_connect_again_and_a_replay_beyond_the_end_begins_there() {
+fn a_worker_that_comes_before_its_queue_is_refused_and_a_replay_beyond_the_end_begins_there() {
     scene(|s| {
-        let (early, publisher) = (s.subscribes(s.kept("kay", A), WORK, AtLeastOnce), s.up("ann", B));
+        let (early, publisher) = (s.kept("kay", A), s.up("ann", B));
+        s.subscribe(early, WORK, AtLeastOnce);
+        s.must("it is refused", 1000, || s.suback(early, WORK) == Some(ReasonCode::TOPIC_FILTER_INVALID));
         s.create_queue(CreateQueueRequest { keep_s: 3600, ..<_>::default() });
-        s.must("it is disconnected", 1000, || !s.is_up(early));
         let replay = s.subscribed("lou", C, "$replay/jobs/1000");
         s.run(100);
         let messages = s.many(publisher, 3);
         s.must_get(replay, &messages);
-        s.resumes_to("kay", A, &messages);
+        s.must_get(s.subscribed("max", A, WORK), &messages);
         s.end();
     });
 }
@@ -134,6 +135,29 @@ fn a_worker_with_a_session_gets_qos_2_once_through_the_death_of_the_leader() {
         messages = Vec::from_iter((0..5).map(|_| s.publish(publisher, "t", ExactlyOnce)));
         s.must_accept(&messages);
         s.resumes_to("kay", A, &messages);
+        s.end();
+    });
+}
+
+#[test]
+fn a_planned_change_of_the_leader_hands_out_no_job_twice() {
+    scene(|s| {
+        s.create_queue(<_>::default());
+        let workers = [s.subscribed("kay", A, WORK), s.subscribed("lou", B, WORK), s.subscribed("max", C, WORK)];
+        s.conn_mut(workers[0]).is_mute = true;
+        let (publisher, mut messages) = (s.up("ann", B), Vec::new());
+        let got = || workers.map(|worker| s.got(worker)).concat();
+        for leader in [A, B, C, A] {
+            messages.extend(s.many(publisher, 30));
+            // Some jobs are unacknowledged now, and the shard has yet to commit the end of others.
+            s.must("they come", 3000, || got().len() >= messages.len());
+            s.lead(SHARD, leader);
+        }
+        s.run(3000);
+        let mut all = got();
+        all.sort_unstable();
+        assert_eq!(all, messages);
+        assert_eq!((s.queue().messages, s.queue().lag), (s.got(workers[0]).len() as u64, 0));
         s.end();
     });
 }
