@@ -447,3 +447,14 @@ fn qos_2_jobs_that_were_assigned_before_a_crash_move_on_when_their_worker_unsubs
     let own = sessions::in_shard(&w, "s").expect("its session");
     assert_eq!((others + u64::from(own.queued + own.unacknowledged), waiting(&w)), (12, others));
 }
+
+#[test]
+fn a_group_without_a_queue_prefers_the_member_that_can_get_a_large_message() {
+    let mut w = World::new();
+    let mut connect = Connect::new(Version::V5, "small");
+    connect.properties.maximum_packet_size = NonZeroU32::new(1024);
+    Worker::with(&mut w, connect, "$share/g/j/#", AtLeastOnce);
+    let mut other = Worker::with(&mut w, Connect::new(Version::V5, "other"), "$share/g/j/#", AtLeastOnce);
+    post(&mut w, &["x".repeat(2000).as_str(); 4]);
+    assert_eq!(other.read(&mut w).len(), 4);
+}

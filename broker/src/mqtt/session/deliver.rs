@@ -114,6 +114,7 @@ impl Session {
     pub fn capacity(&self, out: &OutBuffer, qos: QoS, bytes: usize) -> Capacity {
         let window = &self.window;
         match qos {
+            _ if bytes.saturating_add(PUBLISH_OVERHEAD) > window.max_packet => Capacity::None,
             QoS::AtMostOnce if out.len() < window.outbound_bytes => Capacity::Now,
             QoS::AtMostOnce => Capacity::None,
             _ if window.idle() && window.open(out) => Capacity::Now,
