@@ -219,11 +219,13 @@ impl Core {
     }
 
     /// Frees all that this worker has for a client whose connection has ended.
-    fn forget_client(&mut self, key: ConnKey, client: Box<Client>, buffered: usize, out: &mut Vec<Effect>) {
+    fn forget_client(&mut self, key: ConnKey, mut client: Box<Client>, buffered: usize, out: &mut Vec<Effect>) {
         let tenant = client.tenant();
         self.tenants[tenant].connection_ended(buffered);
         self.tenants.uncount_session(tenant, client.kept_bytes());
-        self.tenants.give_connection(client.broker());
+        if client.leave_connection_limit() {
+            self.tenants.give_connection(client.broker());
+        }
         self.forget_subscriptions(key, &client, out);
         self.redeliver_all(client);
         self.tenants.drop_idle(tenant);

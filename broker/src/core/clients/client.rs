@@ -83,6 +83,8 @@ pub struct Client {
     /// The size of the will that its shard has.
     will_bytes: u16,
     first_requests: FirstRequests,
+    /// Whether it counts in its broker's limit `connections`.
+    is_in_connection_limit: bool,
 }
 
 #[derive(Debug, Default)]
@@ -125,6 +127,7 @@ impl Client {
             awaits_log: false,
             will_bytes: 0,
             first_requests: FirstRequests::default(),
+            is_in_connection_limit: true,
         }
     }
 
@@ -146,6 +149,16 @@ impl Client {
     /// The subscriptions that it may make without waiting for a turn.
     pub fn first_requests(&mut self) -> &mut FirstRequests {
         &mut self.first_requests
+    }
+
+    /// Gives up its place in its broker's limit `connections`. Returns whether it still had that place.
+    pub fn leave_connection_limit(&mut self) -> bool {
+        mem::take(&mut self.is_in_connection_limit)
+    }
+
+    /// Whether it is a member of a shared subscription or reads a named queue, or has a SUBSCRIBE pending that may make it one.
+    pub fn may_be_member(&self) -> bool {
+        self.session.lenders().len() > 0 || self.counting.is_some()
     }
 
     /// Its client ID.

@@ -1,7 +1,9 @@
 //! Admission control (R21), and the time limits of work that is slow but not dead (R9).
 
+use rookery_base::ids::NamedQueueId;
 use rookery_base::limits::{ADMISSION_DELAY, CLAIM_TIMEOUT_IN_STORM};
 use rookery_base::quota::STALLED_AFTER;
+use rookery_base::topics::NamedQueue;
 
 use super::*;
 use crate::core::gates::PUBLISH_FLOOR;
@@ -65,6 +67,15 @@ impl World {
         let begun = old.iter().flat_map(|conn| self.subscribe(*conn, &conn.index.to_string(), QoS::AtMostOnce));
         let begun = begun.collect();
         (old, begun)
+    }
+
+    fn subscribed_by(&mut self, admitted: Admitted, filter: &str) -> ConnKey {
+        let connect = Connect::new(Version::V5, &*admitted.client);
+        let (conn, _) = self.connecting_as(admitted, connect);
+        let effects = self.subscribe(conn, filter, QoS::AtLeastOnce);
+        self.perform(effects);
+        assert!(matches!(&self.sent(conn, Version::V5)[..], [_, Packet::Suback(it)] if !it.reasons[0].is_error()));
+        conn
     }
 
     fn wanted_by(&mut self, holder: Holder, broker: BrokerId, filter: &str) {
@@ -209,6 +220,63 @@ fn lost_connections_end_as_fast_as_their_claims_are_released_and_a_takeover_does
     assert_eq!(ended(&w).last(), Some(&99));
     w.wait(Duration::from_secs(15));
     assert_eq!(ended(&w).len(), 84, "unconfirmed releases do not stop the others");
+}
+
+#[test]
+fn a_lost_connection_gives_up_its_place_at_once_and_only_once() {
+    let mut w = World::new();
+    let settings = Arc::new(Settings { connections: 20, ..Settings::default() });
+    // Tries 21 clients, and returns the connections of those that are admitted.
+    let fill = |w: &mut World, prefix: &str| {
+        let mut admitted = Vec::new();
+        for client in (0..21).map(|n| format!("{prefix}{n}")) {
+            let limited = Admitted { settings: settings.clone(), ..World::admitted(&client) };
+            let (conn, _) = w.connecting_as(limited, Connect::new(Version::V5, &client));
+            if !w.core.closing(conn) {
+                admitted.push(conn);
+            }
+        }
+        admitted
+    };
+    let fleet = fill(&mut w, "old");
+    let waiting: Vec<_> = fleet.into_iter().filter(|conn| w.core.waits_to_end(w.now, *conn)).collect();
+    assert_eq!(waiting.len(), 4);
+    assert_eq!(fill(&mut w, "new").len(), 4, "the driver has yet to report the other 16 as closed");
+
+    w.wait(Duration::from_secs(5));
+    for conn in waiting {
+        assert!(w.core.closing(conn));
+        w.step(Input::Closed { conn });
+    }
+    assert_eq!(fill(&mut w, "late"), []);
+}
+
+#[test]
+fn a_lost_member_of_a_group_or_consumer_of_a_queue_does_not_wait() {
+    let mut w = World::new();
+    let fleet: Vec<_> = (0..16).map(|n| w.connect(Version::V5, &n.to_string()).0).collect();
+    let subscriber = w.subscribed("subscriber", "t", QoS::AtLeastOnce);
+    let member = w.subscribed_by(World::admitted("member"), "$share/g/t");
+    let jobs = NamedQueue {
+        id: NamedQueueId(1),
+        broker: B,
+        name: "jobs".into(),
+        filter: "t".into(),
+        keep_s: 0,
+        partitions: 1,
+        partition_bytes: 1000,
+        purges: 0,
+        options: Default::default(),
+        updates: 0,
+        created_on: UnixMillis(0),
+    };
+    let settings = Arc::new(Settings { queues: Some(Arc::new(vec![jobs])), ..Settings::default() });
+    let consumer = w.subscribed_by(
+        Admitted { settings, acl: Acl::all().into_shared(), ..World::admitted("consumer") },
+        "$queue/jobs",
+    );
+    assert!(fleet.into_iter().all(|conn| !w.core.waits_to_end(w.now, conn)));
+    assert_eq!([subscriber, member, consumer].map(|conn| w.core.waits_to_end(w.now, conn)), [true, false, false]);
 }
 
 #[test]

@@ -45,6 +45,8 @@ struct State {
     names: Vec<Option<Arc<str>>>,
     sources: Vec<SocketAddr>,
     released: u64,
+    /// The released claims whose workers have not been told.
+    unconfirmed: Vec<(WorkerId, Nonce)>,
     /// How many batches the peer accepts, and the last byte of each batch that it accepted.
     credit: usize,
     taken: Vec<u8>,
@@ -76,6 +78,14 @@ impl Fake {
     /// How many claims were released.
     pub fn released(&self) -> u64 {
         self.state.lock().released
+    }
+
+    /// Tells the workers that their releases are committed.
+    pub fn confirm_releases(&self) {
+        let unconfirmed = std::mem::take(&mut self.state.lock().unconfirmed);
+        for (worker, nonce) in unconfirmed {
+            self.claim_event(worker, ClaimEvent::Released { nonce });
+        }
     }
 
     /// The peer accepts `batches` more.
@@ -265,7 +275,9 @@ impl Services for Fake {
         if state.held.get(&owner).is_none_or(|&(_, _, held)| held != epoch) {
             return;
         }
-        state.held.remove(&owner);
+        if let Some((worker, nonce, _)) = state.held.remove(&owner) {
+            state.unconfirmed.push((worker, nonce));
+        }
         state.released += 1;
         if let Some(next) = state.waiting.remove(&owner) {
             self.grant(&mut state, next);

@@ -3,10 +3,11 @@
 use std::io::{Read as _, Write as _};
 
 use bytes::BytesMut;
-use rookery_broker::core::DropReason;
+use rookery_broker::core::{DropReason, Work};
 use rookery_broker::mqtt::codec::{Connect, Packet, QoS, Version, encode};
 use rookery_broker::mqtt::session::Dropped;
 use rookery_shard::worker_api::{Holder, InterestChange, Need};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::fake::{BROKER, PEER};
 use super::*;
@@ -287,4 +288,32 @@ async fn a_stopping_worker_says_so_to_its_clients() {
     }
     world.workers.remove(0).join();
     assert_eq!(world.fake.released(), 4);
+}
+
+#[tokio::test]
+async fn lost_connections_that_wait_to_end_free_their_places_and_are_forgotten_in_their_turn() {
+    const FLEET: u32 = 100;
+    let world = World::with(1, Settings { connections: FLEET, ..Settings::default() }, Bounds::new(1000));
+    let connect_fleet = async |name: &str| {
+        let mut fleet = Vec::new();
+        for n in 0..FLEET {
+            let mut socket = world.tcp(Transport::Tcp).await;
+            socket.write_all(&bytes(&[connect(&format!("{name}-{n}"))])).await.unwrap();
+            let mut connack = [0; 200];
+            assert!(within(socket.read(&mut connack)).await.unwrap() >= 4);
+            assert_eq!(connack[3], ReasonCode::SUCCESS.value(), "{name}-{n}");
+            fleet.push(socket);
+        }
+        fleet
+    };
+    drop(connect_fleet("old").await);
+    let waiting = || world.sum(|stats| stats.backlog.waiters(Work::Disconnects) as u64);
+    until(|| waiting() > 0 && waiting() + world.fake.released() == u64::from(FLEET)).await;
+    let _new = connect_fleet("new").await;
+
+    until(|| {
+        world.fake.confirm_releases();
+        world.fake.released() == u64::from(FLEET) && world.workers[0].stats().read().1 == FLEET as usize
+    })
+    .await;
 }
