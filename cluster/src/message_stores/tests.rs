@@ -1,8 +1,10 @@
+use std::cell::OnceCell;
 use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
 
 use rookery_base::clock::SystemClock;
+use rookery_base::consensus::SnapshotFiles as _;
 use rookery_base::disk::MemDisk;
 use rookery_base::ids::QueueId;
 use rookery_net::{PeerChannels, Purpose};
@@ -65,5 +67,31 @@ async fn after_a_start_finished_files_go_at_once_and_merges_wait() {
             let read = store.read(key(queue, 0), Amount { messages: 1, bytes: usize::MAX }).unwrap();
             assert_eq!(read, [Message { tag: 0, body: vec![queue as u8; 100].into() }]);
         }
+    }
+}
+
+#[tokio::test]
+async fn each_shard_holds_the_nodes_one_lock_while_it_flushes() {
+    thread_local!(static NODE: OnceCell<Arc<Shared>> = const { OnceCell::new() });
+    let stores = MessageStores::new(StoresConfig {
+        disk: Arc::new(MemDisk::new(1)),
+        dir: DIR.into(),
+        memory: 1 << 30,
+        peers: Arc::new(NoPeers),
+        clock: Arc::new(SystemClock),
+        upkeep: Upkeep::default(),
+        // A flush calls this on its own thread.
+        retention_of: |_| match NODE.with(|node| node.get().unwrap().flushing.is_locked()) {
+            true => Ok(retention(0..1)),
+            false => Err(io::Error::other("another shard could flush now")),
+        },
+        other_replicas: Box::new(|_| None),
+    });
+    NODE.with(|node| _ = node.set(stores.node.clone()));
+    for shard in [GroupId(1), GroupId(2)] {
+        let files = stores.of(shard).await.unwrap();
+        files.store().add_all([(&[7; 100][..], &[(key(0, 0), 0)][..])]);
+        files.flush(Some(&[])).unwrap();
+        assert_eq!(files.store().on_disk().0, 1);
     }
 }
