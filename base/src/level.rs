@@ -69,6 +69,8 @@ impl Level {
     pub const REVISIONS: Level = Level(13);
     /// One identity cannot use up the sessions of its broker, and shards queue only what a session may read.
     pub const IDENTITY_SHARES: Level = Level(14);
+    /// A QoS 0 publish on the topic of its client's will takes the same path as the will.
+    pub const BIRTH_MESSAGES: Level = Level(14);
     /// Brokers have the limit `strict_receive_maximum`.
     pub const STRICT_RECEIVE_MAXIMUM: Level = Level(14);
     /// Shards count deliveries and drops, keep dead letters, and slow down links. Named queues have options.

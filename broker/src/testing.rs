@@ -8,7 +8,7 @@ mod shard;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -99,6 +99,7 @@ impl View for TestView {
 #[derive(Debug, Default)]
 pub struct OneShard {
     unix_millis: AtomicU64,
+    has_old_nodes: AtomicBool,
 }
 
 impl OneShard {
@@ -126,7 +127,7 @@ impl Sharding for OneShard {
     }
 
     fn level(&self) -> Level {
-        Level::LATEST
+        if self.has_old_nodes.load(Ordering::Relaxed) { Level::QUEUES_IN_USE } else { Level::LATEST }
     }
 }
 
@@ -173,6 +174,11 @@ impl Rig {
         self.shard = self.shard.restored(incarnation);
         self.core = Core::new(WorkerId(0), incarnation, 7, self.sharding.clone());
         self.run(Input::InterestComplete)
+    }
+
+    /// From now on, the worker sees the level of a cluster that has nodes of 0.2.0.
+    pub fn add_old_nodes(&mut self) {
+        self.sharding.has_old_nodes.store(true, Ordering::Relaxed);
     }
 
     /// Gives the core an input, and returns its effects.

@@ -14,6 +14,7 @@ use super::read::Fault;
 use super::refusals::OTHER_OWNER;
 use super::tenants::{of_session, of_will};
 use super::view::Principal;
+use super::will::birth::BirthTopic;
 use super::will::owner;
 use super::{Admitted, ConnKey, Core, Effect, View};
 use crate::mqtt::codec::{Packet, PacketType, ReasonCode, Sender, decode};
@@ -249,8 +250,13 @@ impl Core {
         self.tenants[tenant].connection_began();
         admitted.settings = self.tenants[tenant].shared(admitted.settings);
         let durable = grant.map(|grant| Durable { id: grant.id, expiry });
-        let mut client =
-            Box::new(Client::new(session, admitted, (nonce, epoch), tenant, durable).with_will(will_bytes));
+        let birth_topic = match &connect.will {
+            Some(will) if will_bytes > 0 && self.feeds.queues_births() => BirthTopic::of(will),
+            _ => None,
+        };
+        let mut client = Box::new(
+            Client::new(session, admitted, (nonce, epoch), tenant, durable).with_will(will_bytes, birth_topic),
+        );
         self.feeds.begin(&mut client, QueueState::default());
         self.tenants.count_session(tenant, client.kept_bytes());
         if grant.is_some_and(|grant| grant.present) {

@@ -92,7 +92,7 @@ impl Core {
 
     /// Whether the client may get the message, and not through its session's queue.
     fn gets_directly(&self, to: &Receiver, message: &Message<'_>) -> bool {
-        let is_queued = message.qos.min(to.qos) != QoS::AtMostOnce && message.share.is_none();
+        let is_queued = message.path_qos().min(to.qos) != QoS::AtMostOnce && message.share.is_none();
         self.clients.client(to.conn).is_some_and(|client| {
             let is_fed = is_queued && client.session().feed().is_some();
             !is_fed && !client.admitted().acl.hides(message.topic)

@@ -209,7 +209,11 @@ impl Core {
         let shards = if leave.keep.is_some() { client.session_mut().owing_shards().to_vec() } else { Vec::new() };
         let (nonce, release) = (client.nonce(), release(&client, leave, after));
         let routes = client.unawaited_routes();
-        self.release_when_accepted(Releasing { owner, nonce, release, report, awaits_all, routes, shards }, out);
+        let has_births = client.has_birth_topic();
+        self.release_when_accepted(
+            Releasing { owner, nonce, release, report, awaits_all, routes, has_births, shards },
+            out,
+        );
         self.drop_queue(&mut client);
         let first = out.len();
         self.forget_client(key, client, buffered, out);

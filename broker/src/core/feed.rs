@@ -96,6 +96,11 @@ impl Feeds {
         self.sharding.level() >= Level::WORK_QUEUES
     }
 
+    /// Whether all nodes and shards know birth messages.
+    pub fn queues_births(&self) -> bool {
+        self.sharding.level() >= Level::BIRTH_MESSAGES
+    }
+
     pub fn refusals(&self) -> &Refusals {
         &self.refusals
     }

@@ -114,6 +114,7 @@ impl Core {
         let metered = settings.publishes_per_second > 0;
         let passed_on = forwarded(client).of(&publish.properties);
         let mut message = Message::new(topic, &publish);
+        message.will_qos = client.will_qos_for(topic, publish.qos);
         if let Some(passed_on) = &passed_on {
             message.properties = Forwardable::stored(passed_on);
         }

@@ -124,6 +124,7 @@ pub(super) struct Selection {
     scope: Locality,
     /// How often the message was forwarded because members had left.
     hops: u8,
+    /// See [`Message::path_qos`].
     qos: QoS,
     /// The message's size in a queue.
     bytes: usize,
@@ -152,7 +153,7 @@ impl Selection {
             ShareStrategy::Local | ShareStrategy::RoundRobin => 0,
         };
         let choice = Choice { strategy, key };
-        Self { choice, scope: Locality::Cluster, hops: 0, qos: message.qos, bytes: message.size(), except: None }
+        Self { choice, scope: Locality::Cluster, hops: 0, qos: message.path_qos(), bytes: message.size(), except: None }
     }
 
     /// For a message that was on its way to `gone`, whose incarnation is over.
@@ -294,7 +295,7 @@ impl Core {
             own: None,
         };
         // QoS 0 never goes on to another member, so it saves the atomic reference count.
-        message.share = (message.qos != QoS::AtMostOnce).then(|| group.filter.clone());
+        message.share = (message.path_qos() != QoS::AtMostOnce).then(|| group.filter.clone());
         self.deliver(now, tenant, &[receiver], None, message);
         message.share = None;
     }
@@ -352,7 +353,7 @@ impl Core {
             Via::Worker => Locality::Worker,
             Via::Node { .. } => Locality::Node,
         };
-        let (qos, bytes) = (message.qos, message.size());
+        let (qos, bytes) = (message.path_qos(), message.size());
         let selection = Selection { choice: directions.choice, scope, hops: directions.hops, qos, bytes, except: None };
         for filter in directions.filters() {
             if self.chooses_for(via, filter) {

@@ -1,6 +1,7 @@
 //! Publishes wills. The node that leads a client's shard gives the will to one of its workers. The shard waits until
 //! the will is accepted, like a client for its acknowledgement (R16).
 
+pub(super) mod birth;
 pub(super) mod owner;
 mod seen;
 

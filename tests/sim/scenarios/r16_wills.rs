@@ -1,5 +1,7 @@
 //! R16: wills are published although nodes die.
 
+use rookery_broker::mqtt::codec::QoS::AtMostOnce;
+
 use super::*;
 
 const WILL: Terms = Terms { will: Some(0), ..Terms::KEEP };
@@ -26,6 +28,29 @@ fn r16_the_wills_of_a_dead_nodes_clients_come_once() {
         s.must("all came", 8000, || s.got_by("lou") == s.wills(&lost));
         s.run(5000);
         assert_eq!(s.got(watcher).len(), lost.len());
+        s.end();
+    });
+}
+
+/// A device says "online" with QoS 0 on the topic of its will. Its subscribers get that once, in order with its wills.
+#[test]
+fn p10_a_birth_message_takes_the_path_of_the_will_at_every_node() {
+    scene(|s| {
+        let (connected, clean) = (s.watcher(B), s.subscribed("cid", B, "will/#"));
+        s.disconnect(s.subscribes(s.kept("max", C), "will/#", AtLeastOnce));
+        s.run(50);
+        let mut expected = Vec::new();
+        for node in [A, C, B] {
+            let device = s.admitted("kay", node, WILL);
+            let will = s.wills(&[device])[0];
+            expected.push(s.publish(device, &format!("will/kay/{will}"), AtMostOnce));
+            s.must("online", 2000, || s.got(connected) == expected && s.got(clean) == expected);
+            if node != B {
+                s.hang_up(device);
+                expected.push(will);
+            }
+        }
+        s.resumes_to("max", A, &expected);
         s.end();
     });
 }

@@ -17,6 +17,8 @@ use super::turns::FirstRequests;
 use crate::core::keys::{RouteIndex, RouteSet, TenantIndex};
 use crate::core::tenants::{Matches, of_session, of_will};
 use crate::core::view::Admitted;
+use crate::core::will::birth::BirthTopic;
+use crate::mqtt::codec::QoS;
 use crate::mqtt::session::{Owed, Session, Settings};
 use crate::rare::Rare;
 
@@ -25,7 +27,8 @@ use crate::rare::Rare;
 pub enum Forwarded<'a> {
     /// Its acknowledgement waits for all of them.
     Awaited,
-    /// It has no acknowledgement, or that does not wait for bystanders. It takes these routes to workers and nodes.
+    /// It has no acknowledgement, or that does not wait for bystanders. It takes these routes to workers and
+    /// nodes, or as a birth message to shards.
     Unawaited(&'a [RouteIndex]),
 }
 
@@ -82,6 +85,7 @@ pub struct Client {
     pub(super) awaits_log: bool,
     /// The size of the will that its shard has.
     will_bytes: u16,
+    birth_topic: Option<BirthTopic>,
     first_requests: FirstRequests,
     /// Whether it counts in its broker's limit `connections`.
     is_in_connection_limit: bool,
@@ -126,14 +130,29 @@ impl Client {
             meter: Meter::default(),
             awaits_log: false,
             will_bytes: 0,
+            birth_topic: None,
             first_requests: FirstRequests::default(),
             is_in_connection_limit: true,
         }
     }
 
     /// The same client, with a will of so many bytes.
-    pub fn with_will(self, bytes: usize) -> Self {
-        Self { will_bytes: u16::try_from(bytes).unwrap_or(u16::MAX), ..self }
+    pub fn with_will(self, bytes: usize, birth_topic: Option<BirthTopic>) -> Self {
+        Self { will_bytes: u16::try_from(bytes).unwrap_or(u16::MAX), birth_topic, ..self }
+    }
+
+    /// Whether it can publish birth messages.
+    pub fn has_birth_topic(&self) -> bool {
+        self.birth_topic.is_some()
+    }
+
+    /// [`Message::will_qos`](crate::mqtt::session::Message::will_qos) for a publish of this client.
+    #[inline]
+    pub fn will_qos_for(&self, topic: &str, qos: QoS) -> QoS {
+        match self.birth_topic {
+            Some(birth) if qos == QoS::AtMostOnce => birth.will_qos(topic).unwrap_or(QoS::AtMostOnce),
+            _ => QoS::AtMostOnce,
+        }
     }
 
     /// The size of the will that its shard may have.
@@ -158,7 +177,7 @@ impl Client {
 
     /// Whether it is a member of a shared subscription or reads a named queue, or has a SUBSCRIBE pending that may make it one.
     pub fn may_be_member(&self) -> bool {
-        self.session.lenders().len() > 0 || self.counting.is_some()
+        self.session.has_consumers() || self.counting.is_some()
     }
 
     /// Its client ID.
@@ -285,7 +304,7 @@ impl Client {
         self.has_unawaited
     }
 
-    /// The routes to workers and nodes that such messages took.
+    /// The routes that such messages took.
     pub fn unawaited_routes(&self) -> RouteSet {
         self.unawaited_routes
     }

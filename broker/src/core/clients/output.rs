@@ -60,13 +60,14 @@ impl Clients {
     ) -> Result<Delivery, Skipped> {
         let Some(conn) = self.conn_mut(to.conn) else { return Err(Skipped::Gone) };
         let retain = message.retain && to.retain_as_published;
-        let is_queued = message.qos.min(to.qos) != QoS::AtMostOnce && message.share.is_none();
+        let path_qos = message.path_qos().min(to.qos);
+        let is_queued = path_qos != QoS::AtMostOnce && message.share.is_none();
         let client = match &mut conn.phase {
             Phase::Active(client) if is_queued && client.session.feed().is_some() => return Err(Skipped::Fed),
             Phase::Resuming(it) if is_queued && it.client().session.feed().is_some() => return Err(Skipped::Fed),
             Phase::Active(client) if client.admitted().acl.hides(message.topic) => return Err(Skipped::Forbidden),
             Phase::Active(client) => {
-                if limited && !takes_at_once(client, &conn.out, message.qos.min(to.qos)) {
+                if limited && !takes_at_once(client, &conn.out, path_qos) {
                     return Err(Skipped::MemoryLimit);
                 }
                 let outcome = client.session.deliver(now, &mut conn.out, message, to.qos, retain, &to.ids);

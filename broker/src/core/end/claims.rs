@@ -28,6 +28,8 @@ pub(super) struct Releasing {
     pub awaits_all: bool,
     /// If so, it waits for these as long as a publish would: until their nodes answer, or have no lease.
     pub routes: RouteSet,
+    /// Whether `routes` may lead to shards, because the client may have published birth messages.
+    pub has_births: bool,
     /// It waits for these shards however long they take. They would otherwise take a repeated QoS 2 message twice.
     pub shards: Vec<GroupId>,
 }
@@ -108,12 +110,15 @@ impl HeldClaims {
 impl Core {
     /// Releases a claim now, or holds it until it has nothing to wait for.
     pub(super) fn release_when_accepted(&mut self, releasing: Releasing, out: &mut Vec<Effect>) {
-        let Releasing { owner, nonce, release, report, awaits_all, routes, shards } = releasing;
+        let Releasing { owner, nonce, release, report, awaits_all, routes, has_births, shards } = releasing;
         self.held_claims.next = self.held_claims.next.wrapping_add(1);
         let (broker, number) = (owner.0, self.held_claims.next);
         let mut waiting = if awaits_all { self.routes.await_all_everywhere(broker, Waiter::Claim(number)) } else { 0 };
-        let delivering =
-            if waiting > 0 { self.routes.await_all_on(routes, broker, Waiter::Delivered(number)) } else { 0 };
+        let delivering = if waiting > 0 {
+            self.routes.await_all_on(routes, has_births, broker, Waiter::Delivered(number))
+        } else {
+            0
+        };
         if self.held.has_of(&owner) {
             waiting += 1;
             self.held.hold_claim(owner, number);

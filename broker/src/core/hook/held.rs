@@ -51,6 +51,8 @@ pub struct Held {
     pub time: Option<Time>,
     /// The ingest whose log gets it.
     pub ingest: Option<IngestId>,
+    /// See [`Message::will_qos`](crate::mqtt::session::Message::will_qos).
+    pub will_qos: QoS,
 }
 
 #[derive(Debug, Default)]

@@ -6,7 +6,7 @@ use super::{FULL, Held, INVALID, ProgramPublish};
 use crate::core::hook::{Asked, Author};
 use crate::core::publish::{encoded, publish_in};
 use crate::core::{Core, Effect, View};
-use crate::mqtt::codec::ReasonCode;
+use crate::mqtt::codec::{QoS, ReasonCode};
 use crate::mqtt::session::hub::Forwarded;
 use crate::mqtt::session::{Ending, allow};
 
@@ -78,6 +78,7 @@ impl Core {
             since: now,
             time: self.time_on_arrival(message.retain),
             ingest: None,
+            will_qos: QoS::AtMostOnce,
         };
         Ok((held, asks))
     }

@@ -69,6 +69,7 @@ impl Core {
         let tenant = self.tenants.of(held.broker);
         let mut message = Message::new(publish.topic, &publish);
         message.expiry = expiry;
+        message.will_qos = held.will_qos;
         let source = match held.author {
             Author::Client { conn, ack } => Source::Held { conn, ack: ack.unwrap_or_default() },
             Author::Program { ticket } => Source::Program(ticket),

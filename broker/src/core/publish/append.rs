@@ -1,4 +1,5 @@
-//! Sends messages of QoS 1 and 2 to the shards that queue them for their sessions. Named queues also get QoS 0.
+//! Sends messages of QoS 1 and 2, and birth messages, to the shards that queue them for their sessions. Named queues also
+//! get other messages of QoS 0.
 
 use std::borrow::Cow;
 
@@ -79,7 +80,7 @@ impl Core {
             });
         }
         // Nobody could be told, and a client's next connection waits for its will.
-        if matches!(origin.source, Source::Will(_) | Source::Node) {
+        if matches!(origin.source, Source::Will(_) | Source::Node) || message.is_birth() {
             return Ok(());
         }
         let refusals = self.feeds.refusals();
@@ -106,7 +107,9 @@ impl Core {
             _ => Cow::Borrowed(plan.shards()),
         };
         let is_awaited = message.qos != QoS::AtMostOnce || matches!(origin.source, Source::Will(_));
-        let forwarded = if is_awaited { Forwarded::Awaited } else { Forwarded::Unawaited(&[]) };
+        // The client's will must not overtake its birth message either.
+        let before_will = if message.is_birth() { &shards[..] } else { &[] };
+        let forwarded = if is_awaited { Forwarded::Awaited } else { Forwarded::Unawaited(before_will) };
         let waiter = self.waiter_for(now, origin.source, Some(forwarded)).filter(|_| is_awaited);
         let tenant = &self.tenants[origin.tenant];
         let mut client = origin.session.and_then(|key| self.clients.active(key));
@@ -121,7 +124,13 @@ impl Core {
         let served = Vec::from_iter(served.flat_map(|group| name_hash(&group.filter).to_be_bytes()));
         let matching = Matching { publisher: None, once, share_key: plan.members.share_key(), served: &served };
         let is_moved = client.as_ref().is_some_and(|client| client.session().is_link()) && self.feeds.paces_links();
-        let receivers = if is_moved { Receivers::SubscribersOfMoved } else { Receivers::Subscribers };
+        let receivers = if message.is_birth() {
+            Receivers::OfBirth
+        } else if is_moved {
+            Receivers::SubscribersOfMoved
+        } else {
+            Receivers::Subscribers
+        };
         // The list begins anew if nothing is owed any more.
         client.iter_mut().for_each(|client| _ = client.session_mut().owing_shards());
         for &route in shards.iter() {
@@ -132,7 +141,7 @@ impl Core {
             waiter.into_iter().for_each(|waiter| self.routes.await_appended(route, appended, waiter, false));
             client.iter_mut().for_each(|client| client.session_mut().note_appended(shard));
         }
-        if message.qos != QoS::AtMostOnce {
+        if message.path_qos() != QoS::AtMostOnce {
             plan.matches.fanouts.iter().for_each(|fanout| self.routes.add_fanout(*fanout, tenant.broker()));
         }
         self.stats.publishes_forwarded += shards.len() as u64;

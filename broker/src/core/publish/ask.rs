@@ -49,6 +49,7 @@ impl Core {
         let (broker, id, jti) = (client.broker(), client.id().clone(), client.admitted().jti.clone());
         let ingest = client.admitted().ingest();
         let owner = client.admitted().ownership.owner;
+        let will_qos = client.will_qos_for(topic, publish.qos);
         let Some(packet) = encoded(publish, topic, (&settings, &id), super::forwarded(client)) else {
             self.stats.impossible("a publish that cannot be encoded");
             return Ok(Taken::Yes);
@@ -87,7 +88,7 @@ impl Core {
         }
         let author = Author::Client { conn: key, ack };
         let (strategy, time) = (settings.shared_strategy, self.time_on_arrival(publish.retain));
-        let held = Held { broker, client: id, owner, packet, author, strategy, since: now, time, ingest };
+        let held = Held { broker, client: id, owner, packet, author, strategy, since: now, time, ingest, will_qos };
         self.ask_hook(now, Asked::Message(held), Some(jti));
         Ok(Taken::Yes)
     }

@@ -192,13 +192,13 @@ impl Core {
         message: &Message<'_>,
     ) -> Result<Plan, Obstacle> {
         let members = self.choose_members(now, origin.tenant, &matches.groups, origin.selection);
-        let shards = self.shards_for(&matches, message.qos);
+        let shards = self.shards_for(&matches, message.path_qos());
         let all = matches.routes.len();
         let bystanders = match message.qos {
             // P9, P10 and P14 are promises to all subscribers.
             _ if message.retain || message.will.is_some() || origin.source == Source::Node => all..all,
-            QoS::AtMostOnce => matches.awaited..all,
-            QoS::AtLeastOnce => matches.awaited..matches.for_all,
+            QoS::AtMostOnce if !message.is_birth() => matches.awaited..all,
+            QoS::AtMostOnce | QoS::AtLeastOnce => matches.awaited..matches.for_all,
             // So is P6: a node must have the message before its publisher can repeat it elsewhere.
             QoS::ExactlyOnce => matches.for_all..matches.for_all,
         };
@@ -207,7 +207,7 @@ impl Core {
         if plan.replica_routes.as_ref().is_some_and(ReplicaRoutes::suffice) && self.is_behind_store() {
             return Err(Obstacle::Wait(Blocked::Store));
         }
-        if !plan.shards().is_empty() && message.qos != QoS::AtMostOnce {
+        if !plan.shards().is_empty() && message.path_qos() != QoS::AtMostOnce {
             self.check_shards(now, origin, &plan, message)?;
         }
         if plan.may_be_forwarded() || !plan.shards().is_empty() {

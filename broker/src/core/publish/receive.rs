@@ -14,14 +14,15 @@ use crate::core::{Dropped, Via};
 use crate::mqtt::codec::{QoS, Sender, Version, decode_publish};
 use crate::mqtt::session::{DedupKey, HandshakeKey, Message};
 
-/// A PUBLISH from another worker: its first byte, its body, and its handshake.
-type Packet<'a> = (u8, &'a [u8], Option<HandshakeKey>);
+/// A PUBLISH from another worker: its first byte, its body, its handshake, and its [`Message::will_qos`].
+type Packet<'a> = (u8, &'a [u8], Option<HandshakeKey>, QoS);
 
 /// `None` if the packet is invalid.
-fn message_in(origin: u64, (first, body, handshake): Packet<'_>) -> Option<Message<'_>> {
+fn message_in(origin: u64, (first, body, handshake, will_qos): Packet<'_>) -> Option<Message<'_>> {
     let publish = decode_publish(Version::V5, Sender::Client, first, body).ok()?;
     let mut message = Message::new(publish.topic, &publish);
     (message.dedup_key, message.handshake) = (DedupKey { origin, number: publish.packet_id }, handshake);
+    message.will_qos = will_qos;
     Some(message)
 }
 
@@ -45,7 +46,9 @@ impl Core {
         let mut recent: Option<(&str, Arc<Matches>)> = None;
         let broker = self.tenants[tenant].broker();
         while !rest.is_empty() {
-            let Some(Framed { handshake, name, directions, item }) = encoding::take(&mut rest) else { return false };
+            let Some(Framed { handshake, name, will_qos, directions, item }) = encoding::take(&mut rest) else {
+                return false;
+            };
             if let Item::Release(handshake) = item {
                 self.tenants[tenant].delivered().release(handshake);
                 continue;
@@ -61,7 +64,8 @@ impl Core {
             let receivers = &*self.wills.receivers(now, &self.clients, broker, name, &matches.receivers);
             if let Some(directions) = directions {
                 let Item::Publish(head, body) = item else { return false };
-                if !self.deliver_directed(now, tenant, receivers, origin, via, directions, (head, body, handshake)) {
+                let packet = (head, body, handshake, will_qos);
+                if !self.deliver_directed(now, tenant, receivers, origin, via, directions, packet) {
                     return false;
                 }
                 continue;
@@ -74,7 +78,7 @@ impl Core {
             let done = match item {
                 Item::Group(group) => self.deliver_group(now, tenant, receivers, origin, topic, group),
                 Item::Publish(first, body) => {
-                    self.deliver_packet(now, tenant, receivers, origin, (first, body, handshake))
+                    self.deliver_packet(now, tenant, receivers, origin, (first, body, handshake, will_qos))
                 }
                 Item::Release(_) => true,
             };

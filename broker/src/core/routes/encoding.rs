@@ -5,9 +5,11 @@
 //! The format of a group: its kind (1 byte, which differs from the first byte of every PUBLISH), the number of bytes
 //! after this field (4), and the length of the topic (2) and the topic. Then for each publish: the length of the
 //! payload (2), above QoS 0 the number of its deduplication key (2), and the payload. Numbers are big-endian.
+//!
+//! From level 14 on, a birth message has two bytes before it: [`BIRTH`], and the QoS of its client's will.
 
 use bytes::{BufMut, BytesMut};
-use rookery_shard::{Handshake, Item as ShardItem, Publish, Receivers};
+use rookery_shard::{Addressed, Handshake, Item as ShardItem, Publish, Receivers};
 
 use super::directions::Directions;
 use super::{handshake_name, will_name};
@@ -18,6 +20,8 @@ const _: () = assert!(SHARE_FROM <= u16::MAX as usize);
 
 /// First byte of a group of QoS 0 publishes. Groups of QoS 1 and 2 have the next two values.
 const GROUP: u8 = 1;
+/// First byte of the frame before a birth message. It has packet type 0, which MQTT reserves.
+const BIRTH: u8 = 0x0b;
 /// Bytes of the kind, the length and the topic's length.
 const GROUP_HEADER: usize = 7;
 
@@ -105,7 +109,12 @@ impl Encoder {
 
     /// Appends a publish for a shard.
     pub fn put_queued(&mut self, message: &Message<'_>, marks: Marks, to: Receivers<'_>) {
-        let head = Publish { topic: message.topic, qos: message.qos as u8, expiry: message.expiry, to, content: &[] };
+        let qos = match to {
+            // Only what is queued with QoS 2 is assigned. A birth message has lost its `will_qos` in the shared queue.
+            Receivers::Session { reason: Addressed::Assigned { .. }, .. } => QoS::ExactlyOnce,
+            _ => message.path_qos(),
+        };
+        let head = Publish { topic: message.topic, qos: qos as u8, expiry: message.expiry, to, content: &[] };
         ShardItem::encode_head(&head, message.content_bytes(marks), &mut self.body);
         message.encode_content(marks, &mut self.body);
     }
@@ -127,6 +136,9 @@ impl Encoder {
         }
         if let Some(name) = message.will {
             will_name::encode(&mut self.body, name);
+        }
+        if message.is_birth() {
+            self.body.put_slice(&[BIRTH, message.will_qos as u8]);
         }
     }
 
@@ -166,7 +178,7 @@ impl Encoder {
 /// The kind of group for the message; `None` if it must be a PUBLISH packet. So must large payloads, because
 /// subscribers share their memory.
 fn kind(message: &Message<'_>) -> Option<u8> {
-    let is_named = message.will.is_some() || message.handshake.is_some();
+    let is_named = message.will.is_some() || message.handshake.is_some() || message.is_birth();
     let plain = !message.retain && message.expiry.is_none() && message.properties.is_empty() && !is_named;
     (plain && message.payload.len() < SHARE_FROM).then_some(GROUP + message.qos as u8)
 }
@@ -178,6 +190,8 @@ pub struct Framed<'a> {
     pub handshake: Option<HandshakeKey>,
     /// The will's name, if it is a will.
     pub name: Option<WillKey>,
+    /// See [`Message::will_qos`].
+    pub will_qos: QoS,
     /// The shared subscriptions that it is for.
     pub directions: Option<Directions<'a>>,
     pub item: Item<'a>,
@@ -191,11 +205,16 @@ pub fn take<'a>(body: &mut &'a [u8]) -> Option<Framed<'a>> {
         let (read, after) = will_name::decode(body)?;
         (name, *body) = (Some(read), after);
     }
+    let mut will_qos = QoS::AtMostOnce;
+    if let [BIRTH, qos, after @ ..] = *body {
+        will_qos = QoS::from_u8(*qos)?;
+        *body = after;
+    }
     if Directions::ahead(body) {
         let (read, after) = Directions::decode(body)?;
         (directions, *body) = (Some(read), after);
     }
-    Some(Framed { handshake, name, directions, item: take_item(body)? })
+    Some(Framed { handshake, name, will_qos, directions, item: take_item(body)? })
 }
 
 /// Removes the first item from `body`. `None` if the bytes are invalid.

@@ -277,11 +277,15 @@ impl Routes {
         others.map(|route| route.await_all(broker, waiter)).filter(|waits| *waits).count()
     }
 
-    /// The same on those of `routes` that lead to workers and nodes.
-    pub fn await_all_on(&mut self, routes: RouteSet, broker: BrokerId, waiter: Waiter) -> usize {
+    /// The same on those of `routes` that lead to workers and nodes, and if `with_shards`, to shards.
+    pub fn await_all_on(&mut self, routes: RouteSet, with_shards: bool, broker: BrokerId, waiter: Waiter) -> usize {
         let listed = (0..).zip(&mut self.all).filter(|(index, _)| routes.contains(*index)).map(|(_, route)| route);
-        let direct = listed.filter(|route| matches!(route.holder(), Holder::Worker(_) | Holder::Peer(_)));
-        direct.map(|route| route.await_all(broker, waiter)).filter(|waits| *waits).count()
+        let awaited = listed.filter(|route| match route.holder() {
+            Holder::Worker(_) | Holder::Peer(_) => true,
+            Holder::Shard(_) => with_shards,
+            Holder::Store | Holder::FullQueues(_) | Holder::SlowQueues(_) | Holder::Fanout(..) => false,
+        });
+        awaited.map(|route| route.await_all(broker, waiter)).filter(|waits| *waits).count()
     }
 
     /// Makes the next flush look at the route.

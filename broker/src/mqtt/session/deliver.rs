@@ -1,5 +1,6 @@
 //! Delivery of a message to one client. QoS 0 goes straight into the outbound buffer. QoS 1 and 2 go through the
-//! client's receive window (MQTT 5 §3.1.2.11.3, §4.9), with a bounded queue behind it.
+//! client's receive window (MQTT 5 §3.1.2.11.3, §4.9), with a bounded queue behind it. A birth message waits in that queue
+//! behind earlier messages.
 
 use rookery_base::clock::Moment;
 
@@ -71,7 +72,8 @@ impl Session {
         if tight && self.too_large(message, &head(message, qos, retain, ids)) {
             return Delivery::Dropped(Dropped::TooLarge);
         }
-        if qos == QoS::AtMostOnce {
+        let may_overtake = !message.is_birth() || granted == QoS::AtMostOnce;
+        if qos == QoS::AtMostOnce && (may_overtake || self.window.idle()) {
             if out.len() >= self.window.outbound_bytes {
                 return Delivery::Dropped(Dropped::SlowSubscriber);
             }
@@ -95,9 +97,9 @@ impl Session {
         retain: bool,
         ids: &[u32],
     ) -> Delivery {
-        match message.qos.min(granted) {
+        match message.path_qos().min(granted) {
             QoS::AtMostOnce => Delivery::Dropped(Dropped::Offline),
-            qos => self.enqueue(now, message, qos, retain, ids),
+            _ => self.enqueue(now, message, message.qos.min(granted), retain, ids),
         }
     }
 
@@ -167,6 +169,10 @@ impl Session {
             };
             if self.outgrown(&kept) {
                 self.drop_kept(Dropped::TooLarge, kept);
+                continue;
+            }
+            if kept.qos == QoS::AtMostOnce {
+                self.write_kept(out, &kept, None, left, false)?;
                 continue;
             }
             let id = self.window.begin(kept.qos, Source::Direct(None));

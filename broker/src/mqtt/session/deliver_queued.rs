@@ -126,6 +126,8 @@ impl Session {
                     let FedTerms { is_allowed, ids } = terms(&mut message, delivery);
                     let (one, retain) =
                         (Some(delivery.id).filter(|id| *id > 0), message.retain && delivery.retain_as_published);
+                    // A birth message keeps its QoS 0, except for push subscriptions and streams, which show no QoS.
+                    let qos = if self.gets_stamps || feed.names_positions { qos } else { qos.min(message.qos) };
                     let qos = feed.link_qos.map_or(qos, |least| qos.max(least));
                     let kept = message.keep(now, qos, retain, ids.as_deref().unwrap_or(one.as_slice()));
                     arrived = Arrived { kept: Some(kept), is_allowed, is_expired, ..arrived };
@@ -204,7 +206,8 @@ impl Session {
                     {
                         self.write_pubrel(out, id, ReasonCode::SUCCESS);
                     }
-                    self.write_kept(out, &kept, Some(id), left, dup)?;
+                    let id = (kept.qos != QoS::AtMostOnce).then_some(id);
+                    self.write_kept(out, &kept, id, left, dup && id.is_some())?;
                     Some(kept)
                 }
                 Some((left, kept)) => {
@@ -216,6 +219,11 @@ impl Session {
             let Some(feed) = self.feed_mut() else { break };
             if sent.is_none() && !needs_release {
                 feed.skip(position, bytes);
+                continue;
+            }
+            if sent.as_ref().is_some_and(|kept| kept.qos == QoS::AtMostOnce) {
+                feed.sent_birth(position, bytes);
+                self.finish_births();
                 continue;
             }
             feed.sent();

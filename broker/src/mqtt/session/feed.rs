@@ -44,6 +44,8 @@ pub struct Feed {
     freed: u64,
     /// How many of its messages are [`Unacknowledged`].
     in_flight: usize,
+    /// The positions and bytes of the birth messages that were sent after one of those. [`SEND_WINDOW`] bounds them.
+    births: VecDeque<(u64, u32)>,
     /// Since when the next message has waited for the client to free its packet identifier.
     pub(super) stuck_since: Option<Moment>,
     /// This connection has sent nothing from this position on.
@@ -131,6 +133,7 @@ impl Feed {
             credit: FIRST_CREDIT,
             freed: 0,
             in_flight: releasing.count() as usize,
+            births: VecDeque::new(),
             stuck_since: None,
             next: first(&wants),
             sent_before: sent,
@@ -354,6 +357,21 @@ impl Feed {
     /// The message is [`Unacknowledged`] until [`Feed::finish`].
     pub(super) fn sent(&mut self) {
         self.in_flight += 1;
+    }
+
+    /// A birth message was sent with QoS 0.
+    pub(super) fn sent_birth(&mut self, position: u64, bytes: u32) {
+        self.births.push_back((position, bytes));
+    }
+
+    /// See [`Session::finish_births`](super::Session::finish_births).
+    pub(super) fn finish_births(&mut self, sent: &Unacknowledged) {
+        while let Some(&(position, bytes)) = self.births.front()
+            && sent.iter().find_map(|entry| entry.position()).is_none_or(|oldest| position < oldest)
+        {
+            self.births.pop_front();
+            self.step(position, Step::Finished(bytes));
+        }
     }
 
     /// The message is not sent.

@@ -17,7 +17,7 @@ use self::failures::Answers;
 pub use self::failures::{Departure, JobRules};
 use super::deliver_queued::{POSITION, with_properties};
 use super::message::Kept;
-use super::unacknowledged::Source;
+use super::unacknowledged::{Source, Unacknowledged};
 use super::{Dropped, Ending, Message, OutBuffer, Session};
 use crate::mqtt::codec::{Forwardable, QoS, ReasonCode};
 use crate::rare::Empty;
@@ -74,6 +74,8 @@ pub(super) struct Jobs {
     due: Vec<u32>,
     /// Jobs that are not sent yet.
     arrived: VecDeque<(TakenJob, Kept)>,
+    /// Birth messages that were sent after an unacknowledged job. They keep their credit, which bounds them.
+    births: Vec<TakenJob>,
     answers: Answers,
     /// Assigned jobs that are not on their way to the session's queue yet, and those that are.
     assigned: VecDeque<(u32, Job)>,
@@ -89,6 +91,7 @@ impl Empty for Jobs {
         last: 0,
         due: Vec::new(),
         arrived: VecDeque::new(),
+        births: Vec::new(),
         answers: Answers::NONE,
         assigned: VecDeque::new(),
         appending: VecDeque::new(),
@@ -164,6 +167,30 @@ impl Jobs {
         } else if failure.is_none() {
             // It is done after all, so it needs no retry.
             self.tell(&TakenJob { cost: JobCredit::default(), ..job.taken }, None);
+        }
+    }
+
+    /// A job that was `published` with this QoS is sent with QoS 0.
+    fn send_at_most_once(&mut self, job: TakenJob, published: QoS, sent: &Unacknowledged) {
+        // Only named queues have other messages of QoS 0 than birth messages.
+        let is_of_group = self.consumers.get(&job.number).is_some_and(|it| it.source.partition.is_none());
+        if is_of_group && published == QoS::AtMostOnce {
+            self.births.push(job);
+            self.finish_births(sent);
+        } else {
+            self.tell(&job, None);
+        }
+    }
+
+    /// See [`Session::finish_births`].
+    pub(super) fn finish_births(&mut self, sent: &Unacknowledged) {
+        for birth in mem::take(&mut self.births) {
+            let is_earlier = |it: &SentJob| it.taken.number == birth.number && it.taken.id.position < birth.id.position;
+            if sent.iter().filter_map(|entry| entry.job()).any(is_earlier) {
+                self.births.push(birth);
+            } else {
+                self.tell(&birth, None);
+            }
         }
     }
 
@@ -412,7 +439,7 @@ impl Session {
                 continue;
             };
             let id = if kept.qos == QoS::AtMostOnce {
-                jobs.tell(&job, None);
+                jobs.send_at_most_once(job, kept.message.qos, &self.window.unacknowledged);
                 None
             } else {
                 jobs.open(&job);

@@ -65,6 +65,8 @@ pub struct Message<'a> {
     pub topic: &'a str,
     /// QoS at which it was published.
     pub qos: QoS,
+    /// For a *birth message*, the QoS of its client's will; otherwise QoS 0. See [`Message::path_qos`].
+    pub will_qos: QoS,
     /// RETAIN as published, for subscribers that asked for Retain As Published.
     pub retain: bool,
     /// Message Expiry Interval, seconds.
@@ -151,6 +153,7 @@ impl<'a> Message<'a> {
         Self {
             topic,
             qos: publish.qos,
+            will_qos: QoS::AtMostOnce,
             retain: publish.retain,
             expiry: publish.properties.message_expiry,
             properties: publish.properties.forwardable,
@@ -164,6 +167,19 @@ impl<'a> Message<'a> {
             shared_properties: None,
             stored: None,
         }
+    }
+
+    /// The QoS that decides which queues the message passes. A birth message has QoS 0, but must not overtake the will
+    /// of its client's previous connection (P10). So it passes the same queues as the will.
+    #[inline]
+    pub fn path_qos(&self) -> QoS {
+        self.qos.max(self.will_qos)
+    }
+
+    /// Whether it is a birth message: one of QoS 0 on the topic of its client's will, which has QoS 1 or 2.
+    #[inline]
+    pub fn is_birth(&self) -> bool {
+        self.will_qos != QoS::AtMostOnce
     }
 
     /// A message that the node makes itself.
@@ -186,6 +202,7 @@ impl<'a> Message<'a> {
         Self {
             topic: &stored.topic,
             qos: kept.qos,
+            will_qos: QoS::AtMostOnce,
             retain: stored.retain,
             expiry,
             properties: Forwardable::stored(&stored.properties),

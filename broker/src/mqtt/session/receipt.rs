@@ -113,6 +113,18 @@ impl Session {
             (Source::Job(job), _) => self.jobs.made().on_answer(&job, reason),
             (Source::Direct(_) | Source::Queue { .. }, _) => {}
         }
+        self.finish_births();
+    }
+
+    /// Nothing acknowledges a birth message, so it is finished when the earlier messages of its queue are. Otherwise an
+    /// unacknowledged will would be delivered again, without the birth message that followed it.
+    pub(super) fn finish_births(&mut self) {
+        if let Some(feed) = &mut self.window.feed {
+            feed.finish_births(&self.window.unacknowledged);
+        }
+        if let Some(jobs) = self.jobs.existing() {
+            jobs.finish_births(&self.window.unacknowledged);
+        }
     }
 
     /// The client has a QoS 2 message. Tells the message's source, and returns the next stage.
@@ -126,7 +138,9 @@ impl Session {
                 self.jobs.made().on_answer(&job, ReasonCode::SUCCESS);
             }
         }
-        Some(entry.stage)
+        let stage = entry.stage;
+        self.finish_births();
+        Some(stage)
     }
 
     pub(super) fn write_pubrel(&self, out: &mut OutBuffer, packet_id: PacketId, reason: ReasonCode) {

@@ -109,6 +109,9 @@ pub enum Receivers<'a> {
     /// As `Subscribers`, from a link. It waits for full queues whose clients are reading, see
     /// [`Demand::Pace`](crate::Demand::Pace). Since level 14.
     SubscribersOfMoved(#[serde(borrow)] Matching<'a>),
+    /// As `Subscribers`, for a birth message (level 14). It is queued with the QoS of its client's will, but was published
+    /// with QoS 0, so it cannot be refused.
+    OfBirth(#[serde(borrow)] Matching<'a>),
 }
 
 /// What decides about the subscribers of a message, besides its topic.
@@ -172,7 +175,9 @@ impl<'a> Receivers<'a> {
     /// Set if subscriptions decide who gets the message.
     pub(crate) fn matching(self) -> Option<Matching<'a>> {
         match self {
-            Self::Subscribers(matching) | Self::SubscribersOfMoved(matching) => Some(matching),
+            Self::Subscribers(matching) | Self::SubscribersOfMoved(matching) | Self::OfBirth(matching) => {
+                Some(matching)
+            }
             Self::Session { .. } | Self::Sessions(_) => None,
         }
     }

@@ -62,10 +62,11 @@ impl ShardState {
         found.clear();
         match publish.to {
             // No index is made for it, because nothing would remove that again.
-            Receivers::Subscribers(_) | Receivers::SubscribersOfMoved(_) if !self.tally(broker).has_queues() => {}
-            Receivers::Subscribers(matching) | Receivers::SubscribersOfMoved(matching) => {
-                self.find_subscribers(broker, publish.topic, &matching, found)
-            }
+            Receivers::Subscribers(_) | Receivers::SubscribersOfMoved(_) | Receivers::OfBirth(_)
+                if !self.tally(broker).has_queues() => {}
+            Receivers::Subscribers(matching)
+            | Receivers::SubscribersOfMoved(matching)
+            | Receivers::OfBirth(matching) => self.find_subscribers(broker, publish.topic, &matching, found),
             Receivers::Sessions(ids) => {
                 let ids = ids.as_chunks().0.iter().map(|id| QueueId(u64::from_be_bytes(*id)));
                 let known = ids.filter(|id| self.queue(*id).is_some_and(|queue| queue.owner.broker == broker));
@@ -157,6 +158,7 @@ impl ShardState {
             Receivers::Subscribers(Matching { once: Some(Once::Will(..) | Once::Event(..)), .. }) => {
                 Arrival::Unanswered
             }
+            Receivers::OfBirth(_) => Arrival::Unanswered,
             Receivers::SubscribersOfMoved(_) if self.has_work_queues() => Arrival::Moved,
             Receivers::Session { reason: Addressed::Assigned { .. }, .. } if self.has_work_queues() => {
                 Arrival::Assigned
