@@ -75,6 +75,8 @@ impl Level {
     pub const STRICT_RECEIVE_MAXIMUM: Level = Level(14);
     /// Shards count deliveries and drops, keep dead letters, and slow down links. Named queues have options.
     pub const WORK_QUEUES: Level = Level(14);
+    /// A node that has been replaced does not count towards the majority for retained messages.
+    pub const RETAINED_WITHOUT_DEAD: Level = Level(14);
     /// The highest level that this binary supports.
     pub const LATEST: Level = Level(14);
 }

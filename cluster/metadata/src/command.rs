@@ -266,6 +266,9 @@ impl CommandBody {
             Self::Queue(_) => Level::NAMED_QUEUES,
             Self::Access(..) => Level::IDENTITIES,
             Self::Link(_) => Level::LINKS,
+            Self::Maintenance(Maintenance::StopCounting(_) | Maintenance::CountAgain(_)) => {
+                Level::RETAINED_WITHOUT_DEAD
+            }
             Self::Maintenance(_) => Level::MAINTENANCE,
             _ => Level::FIRST,
         }

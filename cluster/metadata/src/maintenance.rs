@@ -1,5 +1,6 @@
 //! Drained nodes, dead nodes whose replicas move to others, and the cluster's settings.
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -91,6 +92,10 @@ pub enum Maintenance {
     Recovery(RecoveryStep),
     /// As `LeaveNode`, but the removal also waits for the backlog of the node's ingests.
     LeaveAfterDelivery(NodeId),
+    /// Takes a node out of [`State::counted_nodes`]. Refused if it has started again after this incarnation.
+    StopCounting(Incarnation),
+    /// This incarnation has all retained messages on disk, so its node counts again. Refused if it has ended.
+    CountAgain(Incarnation),
 }
 
 impl State {
@@ -111,6 +116,26 @@ impl State {
         self.groups_of(node).find(|group| !self.replicas(*group).iter().any(|it| others.contains(it)))
     }
 
+    /// The nodes that have served in a cell. A node that joined and never started stores nothing.
+    pub fn served_in(&self, cell: CellId) -> BTreeSet<NodeId> {
+        let served = self.leases(cell).nodes().filter(|node| node.lease != Lease::Never);
+        served.map(|node| node.id).filter(|node| !self.was_removed(*node)).collect()
+    }
+
+    /// The nodes of a cell, of which a majority must have each retained message (P9). A replaced node is left out until
+    /// it has caught up again, unless all other nodes were removed.
+    pub fn counted_nodes(&self, cell: CellId) -> BTreeSet<NodeId> {
+        let served = self.served_in(cell);
+        let counts = |node: &NodeId| self.leases(cell).node(*node).is_some_and(|it| !it.is_uncounted);
+        let counted: BTreeSet<NodeId> = served.iter().copied().filter(counts).collect();
+        if counted.is_empty() { served } else { counted }
+    }
+
+    /// Whether a node is dead, and other nodes have taken its place in all groups of a cell.
+    pub fn is_replaced(&self, node: NodeId, cell: CellId) -> bool {
+        self.node(node).is_some_and(|it| it.is_dead) && self.groups_of(node).all(|group| group.cell() != cell)
+    }
+
     /// The live nodes of a cell that are not drained.
     pub fn taking_clients(&self, cell: CellId) -> impl Iterator<Item = NodeId> + '_ {
         self.live_in(cell).filter(|node| self.drain_of(*node).is_none())
@@ -129,6 +154,8 @@ pub(super) fn run(state: &mut State, cx: Cx, command: &Maintenance) -> Answer {
         Maintenance::DeclareDead(incarnation) => declare_dead(state, cx, incarnation),
         Maintenance::Recovery(ref step) => recovery::run(state, cx, step),
         Maintenance::LeaveAfterDelivery(node) => super::leaving::leave(state, cx, node, true),
+        Maintenance::StopCounting(incarnation) => set_counted(state, cx, incarnation, false),
+        Maintenance::CountAgain(incarnation) => set_counted(state, cx, incarnation, true),
         Maintenance::Settings(change) => set_settings(state, cx, change),
     }
 }
@@ -160,6 +187,17 @@ fn declare_dead(state: &mut State, cx: Cx, incarnation: Incarnation) -> Answer {
         return Err(Refused::precondition(format!("node {} has started again", record.name)));
     }
     record.is_dead = true;
+    store(state, cx, record);
+    Ok(Outcome::Done)
+}
+
+fn set_counted(state: &mut State, cx: Cx, incarnation: Incarnation, counts: bool) -> Answer {
+    let mut record = existing(state, incarnation.node)?.as_ref().clone();
+    let lease = if counts { Lease::Live } else { Lease::Expired };
+    if record.incarnation() != incarnation || record.lease != lease {
+        return Err(Refused::precondition(format!("node {} has started or stopped meanwhile", record.name)));
+    }
+    record.is_uncounted = !counts;
     store(state, cx, record);
     Ok(Outcome::Done)
 }

@@ -106,6 +106,8 @@ pub struct NodeRecord {
     pub is_dead: bool,
     /// Whether its removal waits until it has delivered what its ingests have accepted.
     pub must_deliver: bool,
+    /// Whether majorities for retained messages are formed without it, see [`State::counted_nodes`].
+    pub is_uncounted: bool,
 }
 
 impl NodeRecord {
@@ -218,6 +220,7 @@ fn unregistered(state: &State, cx: Cx, id: NodeId) -> NodeRecord {
         drain: None,
         is_dead: false,
         must_deliver: false,
+        is_uncounted: false,
     }
 }
 

@@ -113,8 +113,8 @@ impl Appender {
             state.due.clear();
             state.flushes.due(self.config.clock.now())
         };
-        let FeedsConfig { host, clock, .. } = &*self.config;
-        let at = host.time().unwrap_or_else(|| clock.wall());
+        let host = &self.config.host;
+        let at = host.stamp();
         let terms = |broker| (host.limits(broker).each, self.pressure.lock().fill(broker));
         for key in due {
             let next = || {

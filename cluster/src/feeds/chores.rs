@@ -90,6 +90,7 @@ pub(super) async fn run(feeds: Feeds) {
                 let written = *retained_written.borrow();
                 let has_retained = std::mem::replace(&mut last_written, written) != written;
                 config.weigh_retained(&feeds.0.pressure, disk);
+                config.sources.set_lag(&config.shards, config.host.lag());
                 if (is_busy || has_retained || disk != DiskFill::Room) && !std::mem::replace(&mut looks_at_disk, true) {
                     running.push(look_at_disk(config.clone()).boxed());
                 }

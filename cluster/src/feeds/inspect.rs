@@ -9,8 +9,9 @@ use rookery_shard::worker_api::{
     CLIENTS_PER_PAGE, ClientsAsked, ClientsFound, FeedEvent, Kicked, KickedSession, QueueReport, QueueReports,
     ReportedMessages, TracedStep, cut, readiness,
 };
-use rookery_shard::{BackupEntry, ClaimKey, Delivery, Queue, QueueSpan, StoredMessage};
+use rookery_shard::{BackupEntry, ClaimKey, Delivery, Queue, QueueSpan, QueuedMessage, StoredMessage};
 use rookery_storage::messages::{Amount, Key, MessageStore};
+use rookery_storage::retained::Lag;
 use serde::{Deserialize, Serialize};
 
 use super::replica::Replica;
@@ -69,6 +70,22 @@ pub fn copy_messages(
         }
     }
     Ok((entries, Some(cursor)))
+}
+
+/// Turns the cluster times of copied messages into dates, because a restored cluster takes its time from a wall clock.
+pub fn with_dates(mut part: MessagesPart, lag: Lag) -> MessagesPart {
+    if lag == Lag::default() {
+        return part;
+    }
+    for entry in &mut part.0 {
+        let BackupEntry::Messages { messages, .. } = entry else { continue };
+        for stored in messages {
+            if let Some(message) = QueuedMessage::decode(&stored.body) {
+                stored.body = QueuedMessage { queued_at: lag.date_of(message.queued_at), ..message }.encode();
+            }
+        }
+    }
+    part
 }
 
 impl Replica {

@@ -33,19 +33,20 @@ use rookery_base::consensus::{BoxFuture, SharedConsensus};
 use rookery_base::ids::{BrokerId, GroupId, Incarnation, LogIndex, Nonce, SessionId, WorkerId};
 use rookery_base::level::Level;
 use rookery_base::limits::SUBACK_BARRIER;
-use rookery_base::topics::NamedQueue;
+use rookery_base::topics::{NamedQueue, ReplayFrom};
 use rookery_net::SharedPeers;
 use rookery_shard::worker_api::{
     ClusterEvent, Consumer, ConsumerOrder, FeedEvent, FeedOrder, FeedPort, QueueReport, Reader, Run, Sharding,
     SharedWorkerPort,
 };
 use rookery_shard::{Command, QueueSize};
+use rookery_storage::retained::Lag;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
 use self::appender::Appender;
-pub use self::inspect::{MessagesCursor, MessagesPart, copy_messages};
+pub use self::inspect::{MessagesCursor, MessagesPart, copy_messages, with_dates};
 use self::link::Link;
 use self::pressure::Pressure;
 pub use self::pressure::{BrokerQueueLimits, DiskFill};
@@ -65,6 +66,10 @@ pub trait FeedsHost: Send + Sync + 'static {
     fn named_queues(&self) -> (LogIndex, Vec<Arc<Vec<NamedQueue>>>);
     /// See [`Sharding::time`].
     fn time(&self) -> Option<UnixMillis>;
+    /// The time for a message that is queued now. Until the cluster time is agreed, it is rather too late than too early.
+    fn stamp(&self) -> UnixMillis;
+    /// See [`Store::lag`](rookery_storage::retained::store::Store::lag).
+    fn lag(&self) -> Lag;
     /// How full the disk is. Blocks.
     fn disk_fill(&self) -> DiskFill;
     /// The bytes that each broker's retained messages take on disk.
@@ -228,7 +233,13 @@ impl FeedPort for Feeds {
         }
     }
 
-    fn consume(&self, shard: GroupId, worker: WorkerId, consumer: Consumer, order: ConsumerOrder) {
+    fn consume(&self, shard: GroupId, worker: WorkerId, consumer: Consumer, mut order: ConsumerOrder) {
+        // Clients name dates, and queued messages have cluster times.
+        if let ConsumerOrder::Open { terms, .. } = &mut order
+            && let Some(ReplayFrom::Time(since)) = &mut terms.replay
+        {
+            *since = self.0.config.host.lag().cluster_time_of(*since);
+        }
         if let Some(link) = self.0.links.get(&shard) {
             link.consume(worker, consumer, order);
         }

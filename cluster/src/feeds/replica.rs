@@ -9,6 +9,7 @@ use rookery_base::consensus::{Replicated, UnknownCommand};
 use rookery_base::ids::{GroupId, LogIndex};
 use rookery_shard::{Effect, Machine, News, Observer, Queued, ShardState, ShardView};
 use rookery_storage::messages::MessageStore;
+use rookery_storage::retained::Lag;
 use tokio::sync::Notify;
 
 use super::source::Source;
@@ -28,6 +29,8 @@ struct Slot {
     replica: Option<Replica>,
     /// Wakes the shard's dispatcher.
     woken: Arc<Notify>,
+    /// The lag of the time in the shard's cell.
+    lag: Lag,
 }
 
 /// One replica: a state machine for Raft, whose state others can read. Cheap to clone.
@@ -45,6 +48,17 @@ pub(super) struct Watcher {
 }
 
 impl Sources {
+    pub(super) fn set_lag(&self, shards: &[GroupId], lag: Lag) {
+        let mut slots = self.slots.lock();
+        for shard in shards {
+            slots.entry(*shard).or_default().lag = lag;
+        }
+    }
+
+    pub(super) fn lag(&self, shard: GroupId) -> Lag {
+        self.slots.lock().get(&shard).map(|slot| slot.lag).unwrap_or_default()
+    }
+
     /// Adds an empty replica, in place of an earlier one of its shard. See [`Machine::new`] for `seed`.
     pub fn add(&self, shard: GroupId, store: Arc<MessageStore>, seed: u64, on_applied: OnApplied) -> Replica {
         let source = Arc::new(Source::new(store, self.waker(shard)));

@@ -125,6 +125,7 @@ impl Inner {
         let mut tickers = vec![ticker.abort_handle()];
         if inner.retained.is_some() {
             tickers.push(inner.control.spawn(retained::tick(Arc::clone(&inner))).abort_handle());
+            tickers.push(inner.control.spawn(retained::watch_clock(Arc::clone(&inner))).abort_handle());
         }
         inner.live.lock().tickers = tickers;
         inner

@@ -23,6 +23,7 @@ pub mod inbox;
 pub mod outbox;
 
 mod bundles;
+mod clocks;
 mod data_in;
 mod data_out;
 mod driver;
@@ -43,6 +44,7 @@ use rookery_base::clock::SharedClock;
 use rookery_base::ids::{BrokerId, Incarnation, IncarnationNumber, NodeId, WorkerId};
 use rookery_net::SharedPeers;
 use rookery_shard::worker_api::{Need, Replicas, Run, SendError, SharedWorkerPort};
+use rookery_storage::retained::Members;
 use rookery_storage::retained::store::Store;
 pub use service::{ForwardService, Service};
 pub use stats::ForwardStats;
@@ -108,8 +110,19 @@ impl Forward {
     }
 
     /// Sets the members of the cluster, including this node. P9 needs a majority of them.
-    pub fn set_members(&self, members: BTreeSet<NodeId>) {
+    pub fn set_members(&self, members: Members) {
         self.inner.set_members(members);
+    }
+
+    /// The incarnations that are known to have all acknowledged retained messages on disk.
+    pub fn with_all_retained(&self) -> BTreeSet<Incarnation> {
+        self.inner.with_all_retained()
+    }
+
+    /// The live nodes whose wall clocks are more than `limits::CLOCKS_APART` from the majority's, and by how many
+    /// milliseconds each is ahead.
+    pub fn wrong_clocks(&self) -> Vec<(NodeId, i64)> {
+        self.inner.wrong_clocks()
     }
 
     /// The nodes that must accept a retained publish that begins now.
@@ -150,9 +163,13 @@ impl Forward {
     }
 
     /// Waits until every live peer has sent its interest. A peer sends it only to incarnations that it knows to be live.
+    /// Then waits for the peers' time, because this node's own clock may be behind.
     pub async fn heard_from_all(self) {
         // The sender lives as long as `self`.
         let _ = self.inner.complete.subscribe().wait_for(|complete| *complete).await;
+        if let Some(retained) = &self.inner.retained {
+            retained.until_time_is_known().await;
+        }
     }
 
     /// The table through which the workers get filters.

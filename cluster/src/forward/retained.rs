@@ -21,11 +21,13 @@ use rookery_proto::forward as proto;
 use rookery_shard::worker_api::{ClusterEvent, ForwardedBatch, Replicas, Run};
 use rookery_storage::retained::store::{Durable, Meeting, PeerTime, Store, Write};
 use rookery_storage::retained::{
-    Ask, BUCKETS, Comparison, Copied, Digests, Next, Pages, Part, Range, Replication, Source, Time,
+    Ask, BUCKETS, CLOCK_NOISE, Comparison, Copied, Digests, Estimate, Lag, Members, Next, Pages, Part, Range,
+    Replication, Source, Time,
 };
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Notify, oneshot, watch};
 use tonic::{Request, Status};
 
+use super::clocks::PeerClocks;
 use super::driver::{ANSWER_TIMEOUT, Inner};
 use super::wire;
 
@@ -36,6 +38,11 @@ const RECORDS_TIMEOUT: Duration = Duration::from_secs(60);
 /// Limits of one answer with records. A step is a topic that is checked, or a part of a range.
 const ANSWER: Pages = Pages { messages: 4096, bytes: limits::RETAINED_CHUNK_BYTES, steps: 16_384 };
 
+/// Pause between comparisons with a peer that does not have all messages on disk yet.
+const COMPARE_SOON: Duration = Duration::from_secs(2);
+/// How often this node looks whether its wall clock was set.
+const CLOCK_EVERY: Duration = Duration::from_secs(1);
+
 /// This node's store and the state of its replication.
 pub(super) struct Retained {
     store: Store,
@@ -45,8 +52,13 @@ pub(super) struct Retained {
     news: Notify,
     /// Notified when this node must compare its table with all peers again.
     again: Notify,
-    /// Live peers whose wall clock differs from this node's by more than `limits::CLOCKS_APART`.
-    clocks_apart: Mutex<BTreeSet<NodeId>>,
+    clocks: Mutex<PeerClocks>,
+    /// The estimates of peers that had not agreed on the cluster time when they answered.
+    estimates: Mutex<BTreeMap<NodeId, Estimate>>,
+    /// Whether the cluster time is agreed, or is at least the estimate of every live node.
+    has_time: watch::Sender<bool>,
+    /// The live peers that have all messages on disk.
+    stored_at: Mutex<BTreeSet<Incarnation>>,
 }
 
 impl Retained {
@@ -58,32 +70,54 @@ impl Retained {
             replicas: RwLock::default(),
             news: Notify::new(),
             again: Notify::new(),
-            clocks_apart: Mutex::default(),
-        }
-    }
-
-    /// Handles a peer's wall clock.
-    fn hear_clock(&self, peer: NodeId, theirs: UnixMillis, ours: UnixMillis) {
-        let mut apart = self.clocks_apart.lock();
-        let difference = Duration::from_millis(ours.0.abs_diff(theirs.0));
-        if difference <= limits::CLOCKS_APART {
-            apart.remove(&peer);
-        } else if apart.insert(peer) {
-            let ahead = ours > theirs;
-            tracing::warn!(%peer, ?difference, ahead, "the clocks of this node and a peer differ, so the two nodes disagree about which tokens have expired; set the clocks");
+            clocks: Mutex::default(),
+            estimates: Mutex::default(),
+            has_time: watch::Sender::new(false),
+            stored_at: Mutex::default(),
         }
     }
 
     /// Handles a peer's clocks and state.
-    fn meet(&self, peer: NodeId, theirs: &PeerTime, now: Moment) -> Meeting {
-        // Locked for both steps: this node must not count as complete after it has deleted its messages.
+    fn meet(&self, peer: Incarnation, reply: &proto::RetainedDigestsReply, now: Moment) -> Meeting {
+        // Locked for all steps: this node must not count as complete after it has deleted its messages.
         let mut replication = self.replication.lock();
-        let meeting = self.store.meet(theirs);
+        let theirs = peer_time(reply);
+        let meeting = self.store.meet(&theirs);
         if meeting == Meeting::Afresh {
             replication.begin_afresh(now);
         }
-        replication.on_followed(peer);
+        if !theirs.agreed {
+            // A node of 0.2.0 sends no earliest time.
+            let earliest = (reply.earliest != 0).then_some(UnixMillis(reply.earliest)).or(theirs.complete_at);
+            self.estimates.lock().insert(peer.node, Estimate { now: theirs.now, earliest });
+        }
+        if reply.stored {
+            self.stored_at.lock().insert(peer);
+        } else {
+            self.stored_at.lock().remove(&peer);
+        }
+        replication.on_followed(peer.node);
         meeting
+    }
+
+    /// Agrees on the cluster time when enough peers have answered. True once, at that moment.
+    fn falls_in_step(&self) -> bool {
+        let mut replication = self.replication.lock();
+        let falls_in_step = replication.falls_in_step();
+        if falls_in_step {
+            let estimates: Vec<Estimate> = self.estimates.lock().values().copied().collect();
+            self.store.agree_on_time(&estimates, replication.counted());
+        }
+        if replication.has_heard_all() || self.store.shared_time().is_some() {
+            self.has_time.send_replace(true);
+        }
+        falls_in_step
+    }
+
+    /// Waits until messages can be stamped with a time that does not make them expire early.
+    pub(super) async fn until_time_is_known(&self) {
+        // The sender lives as long as `self`.
+        let _ = self.has_time.subscribe().wait_for(|has_time| *has_time).await;
     }
 
     pub(super) fn replicas(&self) -> Arc<Replicas> {
@@ -119,7 +153,7 @@ pub(super) fn writes(run: &Run, node: NodeId) -> impl Iterator<Item = Write> {
 }
 
 impl Inner {
-    pub(super) fn set_members(&self, members: BTreeSet<NodeId>) {
+    pub(super) fn set_members(&self, members: Members) {
         let Some(retained) = &self.retained else { return };
         retained.others_changed(|replication| replication.on_members(members));
         self.check_retained();
@@ -128,15 +162,52 @@ impl Inner {
     pub(super) fn retained_live(&self, live: &BTreeMap<NodeId, IncarnationNumber>) {
         let Some(retained) = &self.retained else { return };
         retained.others_changed(|replication| replication.on_live(&live.keys().copied().collect()));
-        retained.clocks_apart.lock().retain(|peer| live.contains_key(peer));
+        retained.clocks.lock().retain(|peer| live.contains_key(&peer));
+        retained.stored_at.lock().retain(|peer| live.get(&peer.node) == Some(&peer.number));
         self.check_retained();
+    }
+
+    pub(super) fn with_all_retained(&self) -> BTreeSet<Incarnation> {
+        let Some(retained) = &self.retained else { return BTreeSet::new() };
+        let own = retained.store.has_all_on_disk().then_some(self.own);
+        retained.stored_at.lock().iter().copied().chain(own).collect()
+    }
+
+    /// Handles a peer's wall clock, as a call or an answer has it.
+    fn hear_clock(&self, peer: NodeId, wall: u64) {
+        let Some(retained) = &self.retained else { return };
+        if wall != 0 {
+            retained.clocks.lock().hear(peer, UnixMillis(wall), self.clock.wall(), self.clock.now());
+        }
+    }
+
+    fn follow_clocks(&self) {
+        let Some(retained) = &self.retained else { return };
+        let members = retained.replication.lock().counted();
+        let clocks = retained.clocks.lock();
+        let walls: Vec<UnixMillis> = clocks.walls(self.clock.now()).map(|(_, wall)| wall).collect();
+        if 2 * (walls.len() + 1) > members {
+            retained.store.follow_clocks(&walls);
+        }
+        retained.store.record_lag();
+    }
+
+    pub(super) fn wrong_clocks(&self) -> Vec<(NodeId, i64)> {
+        let Some(Retained { store, clocks, .. }) = &self.retained else { return Vec::new() };
+        let Some(date) = store.shared_time().map(|now| store.lag().date_of(now)) else { return Vec::new() };
+        let clocks = clocks.lock();
+        let walls = clocks.walls(self.clock.now()).chain([(self.own.node, self.clock.wall())]);
+        let ahead = walls.map(|(node, wall)| (node, Lag::between(date, wall)));
+        ahead.filter(|(_, by)| by.distance(Lag(0)) > limits::CLOCKS_APART).map(|(node, by)| (node, by.0)).collect()
     }
 
     /// Tells the workers when this node may accept retained publishes, and when it has all retained messages. Each is
     /// told once.
     fn check_retained(&self) {
         let Some(retained) = &self.retained else { return };
-        if retained.replication.lock().falls_in_step() {
+        let falls_in_step = retained.falls_in_step();
+        self.follow_clocks();
+        if falls_in_step {
             self.ports.iter().for_each(|port| port.post(ClusterEvent::RetainedInStep));
         }
         if retained.replication.lock().again(self.clock.now(), retained.store.latest()) {
@@ -174,11 +245,11 @@ pub(super) async fn run(inner: Arc<Inner>, peer: Incarnation) {
         again.as_mut().enable();
         let began = inner.clock.now();
         match copy(&inner, retained, peer).await {
-            Ok(copied) => {
+            Ok((copied, pause)) => {
                 retained.replication.lock().on_copied(peer.node, began, copied);
                 inner.check_retained();
                 failures = 0;
-                let _ = tokio::time::timeout(limits::RETAINED_COMPARE_EVERY, again).await;
+                let _ = tokio::time::timeout(pause, again).await;
             }
             Err(why) => {
                 tracing::debug!(%peer, error = %why, "could not compare retained messages");
@@ -188,7 +259,9 @@ pub(super) async fn run(inner: Arc<Inner>, peer: Incarnation) {
     }
 }
 
-async fn copy(inner: &Inner, retained: &Retained, peer: Incarnation) -> Result<Copied, Status> {
+/// Compares once. Also returns the pause until the next comparison.
+async fn copy(inner: &Inner, retained: &Retained, peer: Incarnation) -> Result<(Copied, Duration), Status> {
+    let mut pause = limits::RETAINED_COMPARE_EVERY;
     let store = &retained.store;
     let mut client = inner.client(peer.node, Purpose::Control)?;
     let hello = Some(wire::hello(inner.own, peer));
@@ -196,11 +269,15 @@ async fn copy(inner: &Inner, retained: &Retained, peer: Incarnation) -> Result<C
     loop {
         let next = match ask {
             Ask::Digests(after) => {
-                let request = proto::RetainedDigestsRequest { hello, after: after.map(wire::broker_name) };
+                let after = after.map(wire::broker_name);
+                let request = proto::RetainedDigestsRequest { hello, after, wall: inner.clock.wall().0 };
                 let reply = within(ANSWER_TIMEOUT, client.retained_digests(request)).await?;
-                let theirs = peer_time(&reply);
-                retained.hear_clock(peer.node, UnixMillis(reply.wall), inner.clock.wall());
-                let meeting = retained.meet(peer.node, &theirs, inner.clock.now());
+                inner.hear_clock(peer.node, reply.wall);
+                let meeting = retained.meet(peer, &reply, inner.clock.now());
+                // A node of 0.2.0 sets neither `agreed` nor `stored`.
+                if reply.behind || reply.agreed && reply.sound && !reply.stored {
+                    pause = COMPARE_SOON;
+                }
                 inner.check_retained();
                 match meeting {
                     Meeting::Copy => {}
@@ -231,7 +308,7 @@ async fn copy(inner: &Inner, retained: &Retained, peer: Incarnation) -> Result<C
         }
         match next {
             Next::Ask(next) => ask = next,
-            Next::Done(copied) => return Ok(copied),
+            Next::Done(copied) => return Ok((copied, pause)),
         }
     }
 }
@@ -260,7 +337,14 @@ async fn within<T>(
 
 pub(super) fn peer_time(reply: &proto::RetainedDigestsReply) -> PeerTime {
     let complete_at = (reply.complete_at != 0).then_some(UnixMillis(reply.complete_at));
-    PeerTime { latest: Time(reply.latest), now: UnixMillis(reply.now), complete_at, complete: !reply.behind }
+    let complete = !reply.behind;
+    PeerTime {
+        latest: Time(reply.latest),
+        now: UnixMillis(reply.now),
+        agreed: reply.agreed || complete,
+        complete_at,
+        complete,
+    }
 }
 
 pub(super) fn digests_of(broker: &proto::BrokerDigests) -> Option<(BrokerId, Digests)> {
@@ -280,13 +364,36 @@ pub(super) async fn tick(inner: Arc<Inner>) {
     }
 }
 
+/// Follows the wall clocks. When this node's clock is set, its peers learn that at once.
+pub(super) async fn watch_clock(inner: Arc<Inner>) {
+    let Some(retained) = &inner.retained else { return };
+    let setting = || Lag::between(UnixMillis(inner.clock.now().0.as_millis() as u64), inner.clock.wall());
+    let mut last = setting();
+    loop {
+        let now = inner.clock.now();
+        tokio::time::sleep(now.next(CLOCK_EVERY).lazily().since(now)).await;
+        let current = setting();
+        if current.distance(last) > CLOCK_NOISE {
+            retained.again.notify_waiters();
+        }
+        last = current;
+        inner.follow_clocks();
+    }
+}
+
 /// Answers a peer's request for digests.
 pub(super) fn digests(
     inner: &Inner,
     request: &Request<proto::RetainedDigestsRequest>,
 ) -> Result<proto::RetainedDigestsReply, Status> {
     let asked = request.get_ref();
-    let store = admitted(inner, request, asked.hello.as_ref())?;
+    let (peer, retained) = admitted(inner, request, asked.hello.as_ref())?;
+    inner.hear_clock(peer, asked.wall);
+    let store = &retained.store;
+    // In this order, a complete node never sends its estimate.
+    let behind = !store.complete();
+    let agreed = store.shared_time();
+    let estimate = store.estimate();
     let found = store.digests(asked.after.as_ref().map(wire::parse_broker), BROKERS_AT_ONCE);
     let more = found.len() == BROKERS_AT_ONCE;
     let brokers = found.into_iter().map(|(broker, digests)| proto::BrokerDigests {
@@ -299,8 +406,11 @@ pub(super) fn digests(
         sound: store.sound(),
         latest: store.latest().0,
         wall: inner.clock.wall().0,
-        behind: !store.complete(),
-        now: store.cluster_time().0,
+        behind,
+        now: agreed.unwrap_or(estimate.now).0,
+        agreed: agreed.is_some(),
+        earliest: estimate.earliest.unwrap_or_default().0,
+        stored: store.has_all_on_disk(),
         complete_at: store.complete_at().unwrap_or_default().0,
         ranges: true,
     })
@@ -311,7 +421,7 @@ pub(super) async fn ranges(
     inner: &Inner,
     request: Request<proto::RetainedRangesRequest>,
 ) -> Result<proto::RetainedRangesReply, Status> {
-    let store = admitted(inner, &request, request.get_ref().hello.as_ref())?;
+    let (_, Retained { store, .. }) = admitted(inner, &request, request.get_ref().hello.as_ref())?;
     let proto::RetainedRangesRequest { broker, ranges, .. } = request.into_inner();
     let (broker, reader) = (named(broker)?, store.clone());
     let ranges = Vec::from_iter(ranges.into_iter().map(|it| (Range { from: it.from, to: it.to }, it.sum)));
@@ -326,12 +436,14 @@ fn named(broker: Option<proto::BrokerName>) -> Result<BrokerId, Status> {
     broker.as_ref().map(wire::parse_broker).ok_or_else(|| Status::invalid_argument("the broker is missing"))
 }
 
-fn admitted<'a, T>(inner: &'a Inner, request: &Request<T>, hello: Option<&proto::Hello>) -> Result<&'a Store, Status> {
+/// Checks a call, and returns the caller.
+fn admitted<'a, T>(
+    inner: &'a Inner,
+    request: &Request<T>,
+    hello: Option<&proto::Hello>,
+) -> Result<(NodeId, &'a Retained), Status> {
     let hello = hello.ok_or_else(|| Status::invalid_argument("the hello is missing"))?;
-    inner.admit(request.extensions(), hello, |_| ())?;
-    inner
-        .retained
-        .as_ref()
-        .map(|r| &r.store)
-        .ok_or_else(|| Status::unimplemented("this node stores no retained messages"))
+    let peer = inner.admit(request.extensions(), hello, |origin| origin.node)?;
+    let retained = inner.retained.as_ref();
+    Ok((peer, retained.ok_or_else(|| Status::unimplemented("this node stores no retained messages"))?))
 }

@@ -101,8 +101,19 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let digests = |more| {
         let brokers = vec![BrokerDigests { broker, sums: (0..64).collect() }];
         let (latest, wall, now, complete_at) = (7 << 16, 7, 7, 6);
-        RetainedDigestsReply { brokers, more, sound: true, latest, wall, behind: true, now, complete_at, ranges: true }
-            .encode_to_vec()
+        RetainedDigestsReply {
+            brokers,
+            more,
+            sound: true,
+            latest,
+            wall,
+            behind: true,
+            now,
+            complete_at,
+            ranges: true,
+            ..RetainedDigestsReply::default()
+        }
+        .encode_to_vec()
     };
     let record =
         |topic: &str, message| RetainedRecord { topic: topic.into(), time: 7 << 16, node: 2, expires: 9, message };

@@ -119,6 +119,9 @@ pub struct RetainedDigestsRequest {
     /// Return brokers after this one; absent: from the first.
     #[prost(message, optional, tag = "2")]
     pub after: ::core::option::Option<BrokerName>,
+    /// The caller's wall clock, milliseconds since 1970; 0: unknown.
+    #[prost(fixed64, tag = "3")]
+    pub wall: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BrokerName {
@@ -156,6 +159,15 @@ pub struct RetainedDigestsReply {
     /// Always true. Without it, a node of 0.2.0 would not call RetainedRanges.
     #[prost(bool, tag = "9")]
     pub ranges: bool,
+    /// Whether `now` is the time that the nodes have agreed on. Otherwise, if `behind` is set, it is the callee's estimate.
+    #[prost(bool, tag = "10")]
+    pub agreed: bool,
+    /// A cluster time that has certainly been reached, whatever the wall clocks show; 0: unknown.
+    #[prost(fixed64, tag = "11")]
+    pub earliest: u64,
+    /// Whether the callee has every acknowledged message on its disk.
+    #[prost(bool, tag = "12")]
+    pub stored: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BrokerDigests {

@@ -80,7 +80,7 @@ fn six_nodes_lose_three_in_turn(replicas: u32) {
                 s.run(if turn < 2 { 14_000 } else { 0 });
             }
             s.must_say(witness, "No group needs it");
-            s.must_say(witness, "only 3 of 6 nodes are live");
+            s.must_accept(&[s.publish_sized(s.up("bob", witness), "kept", 0, true)]);
             s.resumes_to("kay", witness, &messages);
             s.end();
         },

@@ -1,5 +1,6 @@
 //! R15: retained messages on several nodes, with wrong clocks and slow disks.
 
+use rookery_base::ids::CellId;
 use rookery_storage::retained::store::Store;
 
 use super::*;
@@ -194,6 +195,61 @@ fn r15_a_message_expires_when_its_time_has_passed_whatever_clocks_show() {
         assert_eq!([A, B, C].map(|node| s.retained_at(node, "t")), [None; 3]);
         s.end();
     });
+}
+
+/// Two of three clocks are corrected by two days, and the third is a year ahead when all nodes restart. Dates follow the
+/// majority, and a message with a day to live stays.
+#[test]
+#[ignore = "cluster: a further scenario"]
+fn r15_corrected_and_wrong_clocks_expire_nothing_early() {
+    scene(|s| {
+        let message = s.publish_with(s.up("ann", A), "t", AtLeastOnce, |publish| {
+            (publish.retain, publish.properties.message_expiry) = (true, Some(86_400));
+        });
+        s.acknowledged(message, 300);
+        let follows = |node| s.store(node).is_some_and(|store| (store.lag().0 - 48 * HOUR).abs() < 5000);
+        s.set_clocks([48 * HOUR, 48 * HOUR, 0]);
+        s.must("dates follow the majority", 4000, || [A, B, C].into_iter().all(follows));
+        s.run(2000);
+        let warnings = s.cluster_status(A).warnings;
+        assert_eq!(warnings.iter().filter(|it| it.contains("seconds behind the cluster's")).count(), 1, "{warnings:?}");
+        [A, B, C].into_iter().for_each(|node| s.cut_power(node));
+        s.set_clocks([48 * HOUR, 48 * HOUR, 9000 * HOUR]);
+        s.run(100);
+        [A, B, C].into_iter().for_each(|node| s.start(node));
+        s.must("they have everything", 20_000, || [A, B, C].into_iter().all(|node| s.has_all(node) && follows(node)));
+        assert_eq!([A, B, C].map(|node| s.retained_at(node, "t")), [Some(message); 3]);
+        s.end();
+    });
+}
+
+/// Of four nodes, one is replaced and a second one fails. Retained wills and messages are still stored. The replaced node
+/// gets them when it returns, and then counts again.
+#[test]
+#[ignore = "cluster: a further scenario"]
+fn r15_a_replaced_node_does_not_count_until_it_has_caught_up() {
+    scene_of(
+        |shape| (shape.nodes, shape.workers) = (4, 1),
+        |s| {
+            s.replicates(3);
+            let bears_one = || s.cluster_status(1).bears.starts_with("one node");
+            let counted = || Some(s.machine(1).administration()?.metadata.view().counted_nodes(CellId::CLUSTER).len());
+            s.ended(4);
+            assert!(!bears_one());
+            s.must("it does not count", 20_000, || counted() == Some(3));
+            assert!(bears_one());
+            s.ended(3);
+            let with_will = Terms { will: Some(0), ..Terms::CLEAN };
+            // The second connection waits for the will of the first.
+            s.admitted("kay", 1, with_will);
+            s.admitted("kay", 2, with_will);
+            let message = s.retained(s.up("ann", 1), "t");
+            s.comes_back(4);
+            assert_eq!(s.read("bob", 4, "t"), [message]);
+            s.must("it counts again", 4000, || counted() == Some(4));
+            s.end();
+        },
+    );
 }
 
 /// All machines were off for weeks, and start with clocks that are right, behind, and a year ahead.

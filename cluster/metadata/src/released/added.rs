@@ -12,6 +12,7 @@ pub(super) const ADDED: &[(Release, &[(&str, &str)])] =
 const IN_0_3_0: &[(&str, &str)] = &[
     ("BrokerLimits", "strict_receive_maximum"),
     ("ClusterSettings", "closes_on_transient"),
+    ("Maintenance", "CountAgain StopCounting"),
     ("NamedQueue", "options updates"),
     ("QueueOptions", "ack_timeout_s is_replay_only max_deliveries retries_on_error when_full"),
 ];

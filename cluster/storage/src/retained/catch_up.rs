@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use rookery_base::clock::Moment;
 use rookery_base::ids::NodeId;
 
-use super::{Copied, Time};
+use super::{Copied, Members, Time};
 
 /// How far a node that starts has copied the retained messages.
 ///
@@ -25,7 +25,7 @@ use super::{Copied, Time};
 #[derive(Debug)]
 pub struct CatchUp {
     own: NodeId,
-    members: BTreeSet<NodeId>,
+    members: Members,
     /// Peers that are still to be copied from in this round. Only peers that were live at the start count.
     waiting: Option<BTreeSet<NodeId>>,
     round: Round,
@@ -53,7 +53,7 @@ impl CatchUp {
     pub fn new(own: NodeId) -> Self {
         Self {
             own,
-            members: BTreeSet::new(),
+            members: Members::default(),
             waiting: None,
             round: Round::First { gained: false },
             sources: BTreeMap::new(),
@@ -64,7 +64,7 @@ impl CatchUp {
     }
 
     /// Sets the members of the cluster, including this node.
-    pub fn on_members(&mut self, members: BTreeSet<NodeId>) {
+    pub fn on_members(&mut self, members: Members) {
         self.members = members;
     }
 
@@ -137,21 +137,20 @@ impl CatchUp {
         if let Round::First { gained: true } | Round::Again { gained: true, .. } = self.round {
             return false;
         }
-        if self.members.is_empty() || self.waiting.as_ref().is_none_or(|waiting| !waiting.is_empty()) {
+        if self.members.counted.is_empty() || self.waiting.as_ref().is_none_or(|waiting| !waiting.is_empty()) {
             return false;
         }
-        let others = self.members.iter().filter(|node| **node != self.own);
-        if others.clone().all(|node| self.sources.contains_key(node)) {
+        if self.members.counted.iter().all(|node| *node == self.own || self.sources.contains_key(node)) {
             return true;
         }
-        let counted = others.filter(|node| self.sources.get(node) == Some(&true)).count() + usize::from(own_sound);
-        counted >= self.members.len() - self.members.len() / 2
+        let is_sound = |node| if node == self.own { own_sound } else { self.sources.get(&node) == Some(&true) };
+        self.members.meet_every_majority(is_sound)
     }
 
     /// The time before which every other member had all tombstones of this node. `None` if some member was never
     /// compared with.
     pub fn confirmed(&self, now: Moment) -> Option<Moment> {
-        let others = self.members.iter().filter(|node| **node != self.own);
+        let others = self.members.all.iter().filter(|node| **node != self.own);
         let since = others.map(|node| self.confirmed.get(node).copied()).collect::<Option<Vec<_>>>()?;
         Some(since.into_iter().min().unwrap_or(now))
     }
@@ -170,7 +169,7 @@ mod tests {
 
     fn start(members: &[u64], live: &[u64]) -> CatchUp {
         let mut catch_up = CatchUp::new(NodeId(1));
-        catch_up.on_members(set(members));
+        catch_up.on_members(set(members).into_iter().collect());
         catch_up.on_live(&set(live));
         catch_up
     }

@@ -27,6 +27,7 @@ pub mod store;
 mod table;
 #[cfg(test)]
 mod tests;
+mod timekeeping;
 mod tree;
 
 pub use catch_up::CatchUp;
@@ -35,5 +36,6 @@ pub use digest::{BUCKETS, Digests};
 pub use publisher::Publisher;
 pub use ranges::{Part, Range};
 pub use record::{Record, Stamp, Time};
-pub use replication::Replication;
+pub use replication::{Members, Replication};
 pub use table::{Bounds, Cursor, Found, Page, Pages, RetainedFull, Source, Table, Totals};
+pub use timekeeping::{CLOCK_NOISE, Estimate, Lag};

@@ -215,7 +215,9 @@ pub(super) fn retained(store: &Store, broker: BrokerId, after: Option<String>) -
     let items = records.into_iter().filter_map(|(topic, record)| {
         let (topic, time, node) = (topic.into(), record.stamp.time.0, record.stamp.node);
         let message = record.message?;
-        Some(Retained { broker: found, topic, time, node, expires: record.expires, message })
+        // A restored cluster takes its time from a wall clock.
+        let expires = record.expires.map(|at| store.lag().date_of(at));
+        Some(Retained { broker: found, topic, time, node, expires, message })
     });
     let next = match last {
         Some(topic) => Some((found, Some(topic))),

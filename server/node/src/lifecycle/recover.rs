@@ -9,10 +9,10 @@ use std::sync::Arc;
 
 use rookery_base::clock::{SharedClock, UnixMillis};
 use rookery_base::disk::{SharedDisk, SystemDisk};
-use rookery_base::ids::{BrokerId, ClusterId, GroupId, LogIndex};
+use rookery_base::ids::{BrokerId, CellId, ClusterId, GroupId, LogIndex};
 use rookery_base::rng::SharedRng;
 use rookery_cluster::backup::{About, BackupError, Item, Writer};
-use rookery_cluster::feeds::{MessagesCursor, copy_messages};
+use rookery_cluster::feeds::{MessagesCursor, copy_messages, with_dates};
 use rookery_cluster::join::NodeFiles;
 use rookery_cluster::migrate::Saved;
 use rookery_config::Config;
@@ -228,7 +228,8 @@ impl Old<'_> {
             next = after;
         }
         let of_home = state.home_of_node(self.files.node).map(|home| self.stores.open_home(home.id));
-        for store in of_home.transpose().map_err(io::Error::other)?.iter().chain([&self.stores.retained]) {
+        let of_home = of_home.transpose().map_err(io::Error::other)?;
+        for store in of_home.iter().chain([&self.stores.retained]) {
             let mut next = Some((BrokerId(0), None));
             while let Some((broker, after)) = next {
                 let (messages, after) = retained(store, broker, after)?;
@@ -247,10 +248,14 @@ impl Old<'_> {
                 entries.into_iter().try_for_each(|entry| writer.put(&Item::Session(entry).encode()))?;
                 next = after;
             }
+            let lag = match &of_home {
+                Some(home) if group.cell() != CellId::CLUSTER => home.lag(),
+                _ => self.stores.retained.lag(),
+            };
             let mut next = Some(MessagesCursor::default());
             while let Some(cursor) = next {
                 let part = copy_messages(&store, |from| machine.state().next_span(from), cursor);
-                let (entries, after) = part.map_err(io::Error::other)?;
+                let (entries, after) = with_dates(part.map_err(io::Error::other)?, lag);
                 entries.into_iter().try_for_each(|entry| writer.put(&Item::Session(entry).encode()))?;
                 next = after;
             }

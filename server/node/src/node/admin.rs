@@ -171,7 +171,19 @@ impl ClusterView for Admin {
     }
 
     fn warnings(&self) -> Vec<String> {
-        latency_warning::warnings(&self.metadata.view(), &self.round_trips())
+        let view = self.metadata.view();
+        let mut warnings = latency_warning::warnings(&view, &self.round_trips());
+        for (node, ahead) in self.cells.cluster().wrong_clocks() {
+            let Some(node) = view.node(node) else { continue };
+            let direction = if ahead > 0 { "ahead of" } else { "behind" };
+            warnings.push(format!(
+                "the clock of node {} is {} seconds {direction} the cluster's, so it misjudges which credentials have \
+                 expired: set the clock",
+                node.name,
+                ahead.unsigned_abs() / 1000
+            ));
+        }
+        warnings
     }
 
     fn set_queue(&self, queue: NamedQueue, as_of: LogIndex) -> BoxFuture<'_, bool> {

@@ -1,6 +1,6 @@
 //! Applies changes of the metadata on this node: addresses of nodes, live nodes, and settings that workers use.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,6 +16,7 @@ use rookery_edge::admission::{retained_bounds, settings_of};
 use rookery_metadata::{Broker, Change, Lease, State};
 use rookery_net::TlsPeerChannels;
 use rookery_raft::Groups;
+use rookery_storage::retained::Members;
 use rookery_storage::retained::store::Store;
 use tokio::sync::watch;
 
@@ -114,11 +115,8 @@ pub async fn workers(mut view: Arc<State>, forward: Forward, services: Arc<NodeS
     }
 }
 
-/// The nodes that have served in a cell. A node that joined and never started stores nothing, so it must not count
-/// towards the majority that stores a message (P9).
-fn members_of(view: &State, cell: CellId) -> BTreeSet<NodeId> {
-    let served = view.leases(cell).nodes().filter(|node| node.lease != Lease::Never);
-    served.map(|node| node.id).filter(|node| !view.was_removed(*node)).collect()
+fn members_of(view: &State, cell: CellId) -> Members {
+    Members { all: view.served_in(cell), counted: view.counted_nodes(cell) }
 }
 
 fn live_peers(own: NodeId, view: &State) -> BTreeMap<NodeId, IncarnationNumber> {

@@ -14,6 +14,7 @@ use rookery_cluster::claims::Claims;
 use rookery_cluster::feeds::{BrokerQueueLimits, DiskFill, FeedsHost};
 use rookery_metadata::Metadata;
 use rookery_shard::{QueueLimits, QueueSize};
+use rookery_storage::retained::Lag;
 use rookery_storage::retained::store::Store;
 use tokio::sync::watch;
 
@@ -51,6 +52,14 @@ impl FeedsHost for QueueHost {
 
     fn time(&self) -> Option<UnixMillis> {
         self.retained.shared_time()
+    }
+
+    fn stamp(&self) -> UnixMillis {
+        self.retained.cluster_time()
+    }
+
+    fn lag(&self) -> Lag {
+        self.retained.lag()
     }
 
     fn disk_fill(&self) -> DiskFill {

@@ -173,6 +173,11 @@ impl NodeServices {
         let _ = self.forward.set(forward);
     }
 
+    /// See [`Forward::wrong_clocks`].
+    pub fn wrong_clocks(&self) -> Vec<(NodeId, i64)> {
+        self.forward.get().map(Forward::wrong_clocks).unwrap_or_default()
+    }
+
     pub fn mailboxes(&self) -> &[Arc<Mailbox>] {
         &self.mailboxes
     }

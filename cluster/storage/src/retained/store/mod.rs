@@ -16,6 +16,7 @@
 mod file;
 mod format;
 mod index;
+mod lag_file;
 mod open;
 mod read;
 mod readers;
@@ -48,7 +49,7 @@ use self::time::ClusterTime;
 pub use self::time::{Meeting, PeerTime};
 use self::writer::{FileState, Writer};
 use super::table::{CHANGES_AT_ONCE, Topics};
-use super::{Bounds, CopyEffect, Record, RetainedFull, Source, Table, Totals};
+use super::{Bounds, CopyEffect, Lag, Record, RetainedFull, Source, Table, Totals};
 use crate::log::LogOpenError;
 
 /// Called when everything that was stored so far is on disk.
@@ -146,6 +147,10 @@ struct Queue {
     has_news: bool,
     removed: Vec<BrokerId>,
     caught_up: Option<UnixMillis>,
+    /// The node has caught up, but what it has copied may not be on disk yet.
+    has_unwritten_copies: bool,
+    /// A lag behind this node's wall clock that is not on disk yet.
+    lag: Option<Lag>,
     /// Records whose memory the writer is to free.
     garbage: Vec<Arc<Topics>>,
     waiters: Vec<Durable>,
@@ -169,9 +174,10 @@ impl Store {
     pub fn open(dir: &Path, disk: SharedDisk, config: StoreConfig) -> Result<Store, LogOpenError> {
         let (folder, opened) = open::open(dir, disk, &config)?;
         let file = FileState::of(&opened);
+        let lag = lag_file::read(&folder).map_err(|source| LogOpenError::Io { path: dir.to_path_buf(), source })?;
         let shared = Arc::new(Shared {
             clock: config.clock.clone(),
-            time: ClusterTime::new(config.clock.clone(), opened.caught_up, opened.table.latest()),
+            time: ClusterTime::new(config.clock.clone(), opened.caught_up, lag, opened.table.latest()),
             table: RwLock::new(opened.table),
             file: Mutex::new(opened.current.map(|current| current.file)),
             readers: Readers::new(config.by_hand),
@@ -328,11 +334,11 @@ impl Store {
 
     /// The node now has all retained messages. Call this again from time to time.
     pub fn caught_up(&self) {
-        self.shared.complete.store(true, Ordering::Release);
         self.shared.time.serve();
         let now = Some(self.cluster_time());
         *self.shared.caught_up.lock() = now;
         self.shared.tell(|queue| {
+            queue.has_unwritten_copies |= !self.shared.complete.swap(true, Ordering::AcqRel);
             if queue.lost_at.is_none() {
                 self.shared.sound.store(true, Ordering::Release);
                 queue.caught_up = now;
@@ -343,6 +349,12 @@ impl Store {
     /// Whether the node has caught up since its start.
     pub fn complete(&self) -> bool {
         self.shared.complete.load(Ordering::Acquire)
+    }
+
+    /// Whether the node has caught up, and its disk has every acknowledged message.
+    pub fn has_all_on_disk(&self) -> bool {
+        let queue = self.shared.queue.lock();
+        self.complete() && self.sound() && !queue.has_unwritten_copies
     }
 
     /// Size of the table.
@@ -381,6 +393,7 @@ impl Store {
     /// Writes the queue to disk if possible, ends the thread, and releases the directory.
     pub fn close(&self) {
         self.shared.readers.close();
+        self.record_lag();
         self.shared.tell(|queue| queue.closing = true);
         if let Some(thread) = self.thread.lock().take() {
             // The thread only panics if a caller's callback does. There is nothing left to do here.

@@ -15,7 +15,7 @@ use rookery_base::limits;
 use rookery_base::rng::SystemRng;
 
 use super::*;
-use crate::retained::{Pages, Publisher, Stamp, Time};
+use crate::retained::{Estimate, Pages, Publisher, Stamp, Time};
 
 const B: BrokerId = BrokerId(7);
 const WALL: u64 = 1_700_000_000_000;
@@ -333,7 +333,7 @@ fn a_torn_end_is_cut_off() {
 /// A peer that serves, at the time `since`.
 fn serving(since: u64) -> PeerTime {
     let now = UnixMillis(WALL + since);
-    PeerTime { latest: Time::default(), now, complete_at: Some(now), complete: true }
+    PeerTime { latest: Time::default(), now, agreed: true, complete_at: Some(now), complete: true }
 }
 
 #[test]
@@ -347,7 +347,7 @@ fn who_was_away_too_long_copies_afresh() {
     store.close();
     let store = open_at(&disk, &clock);
     take(&store, write("b", 2, Some("two")));
-    let starts = PeerTime { complete: false, ..serving(WEEK) };
+    let starts = PeerTime { agreed: false, complete: false, ..serving(WEEK) };
     assert_eq!(store.meet(&PeerTime { complete_at: None, ..starts }), Meeting::Copy);
     assert_eq!(store.meet(&starts), Meeting::Afresh, "the peer had all messages a week later");
     assert_eq!(messages(&store).into_keys().collect::<Vec<_>>(), ["b"], "message b was published meanwhile");
@@ -359,7 +359,11 @@ fn who_was_away_too_long_copies_afresh() {
     let store = open_at(&disk, &clock);
     assert!(store.sound());
     assert_eq!(messages(&store).into_keys().collect::<Vec<_>>(), ["b"]);
-    assert_eq!(store.meet(&PeerTime { complete: false, ..serving(0) }), Meeting::Later, "the peer was away");
+    assert_eq!(
+        store.meet(&PeerTime { agreed: false, complete: false, ..serving(0) }),
+        Meeting::Later,
+        "the peer was away"
+    );
 }
 
 /// The wall clock jumps ahead by a week while all nodes are off. No node missed anything.
@@ -373,7 +377,7 @@ fn nodes_that_were_off_together_keep_what_they_have() {
     store.close();
     clock.1.store(WEEK, Ordering::Release);
     let store = open_at(&disk, &clock);
-    let other = PeerTime { complete: false, complete_at: Some(UnixMillis(WALL + 9)), ..serving(WEEK) };
+    let other = PeerTime { agreed: false, complete: false, complete_at: Some(UnixMillis(WALL + 9)), ..serving(WEEK) };
     assert_eq!(store.meet(&other), Meeting::Copy);
     assert_eq!(messages(&store).len(), 1);
 }
@@ -507,11 +511,57 @@ fn time_passes_whatever_the_wall_clock_shows() {
 }
 
 #[test]
+fn a_node_has_stored_everything_only_when_its_copies_are_on_disk() {
+    let store = open(&MemDisk::new(1));
+    for time in 1..3 {
+        store.copy(&[write("a", time, Some("one"))]);
+        assert!(!store.has_all_on_disk());
+        store.caught_up();
+        assert!(!store.has_all_on_disk());
+        work(&store);
+        assert!(store.has_all_on_disk());
+        store.begin_again();
+    }
+}
+
+#[test]
+fn a_clock_that_is_corrected_after_the_start_ages_no_message() {
+    let (disk, clock) = (MemDisk::new(1), Arc::<Set>::default());
+    let store = open_at(&disk, &clock);
+    store.caught_up();
+    clock.1.store(WEEK, Ordering::Release);
+    store.follow_clocks(&[]);
+    store.record_lag();
+    assert_eq!(store.cluster_time(), UnixMillis(WALL));
+    assert_eq!(store.lag().date_of(store.cluster_time()), UnixMillis(WALL + WEEK));
+    work(&store);
+    disk.crash();
+    clock.0.store(5000, Ordering::Release);
+    let store = open_at(&disk, &clock);
+    store.agree_on_time(&[], 1);
+    assert_eq!(store.shared_time(), Some(UnixMillis(WALL + 5000)), "only the downtime counts");
+}
+
+#[test]
+fn a_clock_that_is_ahead_at_a_restart_of_all_nodes_is_outvoted() {
+    let clock = Arc::<Set>::default();
+    clock.1.store(52 * WEEK, Ordering::Release);
+    let store = open_at(&MemDisk::new(1), &clock);
+    assert_eq!(store.shared_time(), None);
+    store.agree_on_time(&[Estimate { now: UnixMillis(WALL), earliest: None }], 3);
+    assert_eq!(store.shared_time(), Some(UnixMillis(WALL)));
+    store.begin_again();
+    clock.0.store(5000, Ordering::Release);
+    store.agree_on_time(&[Estimate { now: UnixMillis(WALL - WEEK), earliest: None }], 3);
+    assert_eq!(store.shared_time(), Some(UnixMillis(WALL + 5000)), "this node has run all the time");
+}
+
+#[test]
 fn who_starts_takes_over_the_time_of_those_who_serve() {
     let store = open(&MemDisk::new(1));
-    let starts = PeerTime { complete: false, ..serving(WEEK) };
+    let starts = PeerTime { agreed: false, complete: false, ..serving(WEEK) };
     store.meet(&starts);
-    assert_eq!(store.cluster_time(), UnixMillis(WALL + WEEK), "no node serves, so the latest time counts");
+    assert_eq!(store.cluster_time(), UnixMillis(WALL + WEEK), "until the nodes agree, the latest estimate counts");
     let ahead = Time::at(UnixMillis(WALL + 2 * WEEK));
     store.meet(&PeerTime { latest: ahead, ..serving(9000) });
     assert_eq!(store.cluster_time(), UnixMillis(WALL + 9000));

@@ -15,7 +15,7 @@ use super::file::{Appender, Position};
 use super::format::{Entry, put_record};
 use super::index::Snapshot;
 use super::open::{Folder, Opened};
-use super::{Durable, Shared, StoreConfig};
+use super::{Durable, Shared, StoreConfig, lag_file};
 use crate::retained::Table;
 use crate::retained::table::{CHANGES_AT_ONCE, Offsets, Stored};
 
@@ -132,9 +132,19 @@ impl Writer {
         if self.take_queue() {
             self.remove_index();
         }
+        self.write_lag();
         let written = self.write_batch()?;
         let advanced = self.upkeep(written.as_ref().unwrap_or(&Batch::default()))?;
         Ok(if written.is_some() || advanced { Turn::Worked } else { Turn::Idle })
+    }
+
+    /// A failure must not hold up records, whose deletions may free the disk. A later turn tries again.
+    fn write_lag(&self) {
+        let Some(lag) = self.shared.queue.lock().lag.take() else { return };
+        if let Err(error) = lag_file::write(&self.folder, lag) {
+            tracing::warn!(%error, "cannot record that this node's clock has changed; until that succeeds, a restart of all nodes may expire messages early");
+            self.shared.queue.lock().lag.get_or_insert(lag);
+        }
     }
 
     /// Begins a round, if the last one is over and something is to be written. True if damage was reported.
@@ -216,6 +226,9 @@ impl Writer {
         self.file.caught_up = round.caught_up.or(self.file.caught_up);
         round.waiters.into_iter().for_each(|durable| durable());
         let mut queue = self.shared.queue.lock();
+        if round.caught_up.is_some() && queue.caught_up.is_none() && !self.file.outdated {
+            queue.has_unwritten_copies = false;
+        }
         queue.waiting_since = (!queue.waiters.is_empty()).then(|| self.shared.clock.now());
         drop(queue);
         if let Some((from, snapshot)) = round.snapshot {

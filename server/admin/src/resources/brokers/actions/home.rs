@@ -1,7 +1,7 @@
 //! The home region of a broker, in requests and in words.
 
 use rookery_base::ids::{CellId, NodeId};
-use rookery_metadata::{Broker, BrokerHome, State};
+use rookery_metadata::{Broker, BrokerHome, Lease, Level, State};
 use rookery_proto::admin;
 
 use crate::api::audit::About;
@@ -94,15 +94,22 @@ pub fn message(state: &State, broker: &Broker) -> admin::Broker {
     }
 }
 
-/// The further failures that leave each group of a home a majority.
+/// The further failures that leave each group of a home, and its retained messages, a majority.
 fn failures(state: &State, home: CellId) -> String {
+    let mut retained = Vec::from_iter(state.counted_nodes(home));
+    if retained.is_empty() {
+        // Only the home's own nodes know. They stop counting a node within seconds after it is replaced.
+        let is_out = |node: NodeId| state.level() >= Level::RETAINED_WITHOUT_DEAD && state.is_replaced(node, home);
+        let served = state.nodes_of(home).filter(|node| node.lease != Lease::Never);
+        retained = served.map(|node| node.id).filter(|node| !is_out(*node)).collect();
+    }
     let zone = |node: NodeId| state.node(node).map(|it| &it.card.zone);
     let spare = |stays: &dyn Fn(NodeId) -> bool| {
         let of_group = |nodes: &[NodeId]| {
             let live = nodes.iter().filter(|node| state.live_set().contains_key(node) && stays(**node));
             live.count().checked_sub(nodes.len() / 2 + 1)
         };
-        state.groups_in(home).map(|group| of_group(state.replicas(group))).min().flatten()
+        state.groups_in(home).map(|group| state.replicas(group)).chain([&retained[..]]).map(of_group).min().flatten()
     };
     let bears_zone = state.nodes_of(home).all(|lost| spare(&|node| zone(node) != zone(lost.id)).is_some());
     let or_zone = if bears_zone { " or one zone" } else { "" };

@@ -1,4 +1,5 @@
-//! Says which losses the cluster bears: those that leave each Raft group a majority of its voters.
+//! Says which losses the cluster bears: those that leave each Raft group a majority of its voters, and
+//! retained messages a majority of their nodes.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +17,7 @@ impl Seen<'_> {
         let live = |node: &NodeId| self.state.node(*node).is_some_and(|it| it.lease == Lease::Live) && !hangs(node);
         let spare =
             |voters: &[NodeId]| voters.iter().filter(|it| live(it)).count().saturating_sub(voters.len() / 2 + 1);
-        let nodes = match self.voters().map(|(_, voters)| spare(voters)).min().unwrap_or(0) {
+        let nodes = match self.quorums().map(|nodes| spare(&nodes)).min().unwrap_or(0) {
             0 => "no node".to_owned(),
             1 => "one node".to_owned(),
             many => format!("{many} nodes"),
@@ -55,7 +56,7 @@ impl Seen<'_> {
         let needed = self.needed_regions(|_| true);
         if self.regions().len() > 1 && !needed.is_empty() {
             warnings.push(format!(
-                "the cluster cannot continue without {}: spread the nodes over three regions, so that none has half of the voters",
+                "the cluster cannot continue without {}: spread the nodes over three regions, so that none has half of the nodes or voters",
                 listed(&needed)
             ));
         }
@@ -70,6 +71,13 @@ impl Seen<'_> {
         all.filter(|(_, voters)| !voters.is_empty())
     }
 
+    /// The sets of nodes of which a majority must be live. Without one for retained messages, no retained will is
+    /// published, and the next connection of its client waits.
+    fn quorums(&self) -> impl Iterator<Item = Vec<NodeId>> {
+        let retained = Vec::from_iter(self.state.counted_nodes(CellId::CLUSTER));
+        self.voters().map(|(_, voters)| voters.to_vec()).chain([retained])
+    }
+
     /// The regions of the nodes; none if no node names one.
     fn regions(&self) -> BTreeSet<&str> {
         let served = self.state.nodes().filter(|node| node.lease != Lease::Never);
@@ -77,11 +85,11 @@ impl Seen<'_> {
         if regions.iter().all(|region| region.is_empty()) { BTreeSet::new() } else { regions }
     }
 
-    /// In words, the regions without which some group has no majority of nodes that are `up`.
+    /// In words, the regions without which some quorum has no majority of nodes that are `up`.
     fn needed_regions(&self, up: impl Fn(&NodeId) -> bool) -> Vec<String> {
         let is_needed = |region: &&str| {
             let left = |node: &&NodeId| up(node) && self.state.node(**node).is_some_and(|it| it.card.region != *region);
-            self.voters().any(|(_, voters)| 2 * voters.iter().filter(left).count() <= voters.len())
+            self.quorums().any(|nodes| 2 * nodes.iter().filter(left).count() <= nodes.len())
         };
         let named = |region: &str| match region {
             "" => "the nodes without a region".to_owned(),

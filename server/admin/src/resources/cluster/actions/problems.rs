@@ -1,6 +1,6 @@
 //! Says what is wrong with the cluster, for the person who has to repair it.
 
-use rookery_base::ids::GroupId;
+use rookery_base::ids::{CellId, GroupId};
 use rookery_metadata::{Lease, NodeRecord};
 use rookery_net::membership::MemberState;
 
@@ -70,10 +70,11 @@ impl Seen<'_> {
         }
     }
 
-    /// Retained messages need a majority of all nodes, also of those whose replicas have moved (P9).
+    /// Retained messages need a majority of the nodes, also of those without replicas (P9).
     fn too_few_for_retained(&self) -> Option<String> {
-        let (all, live) =
-            (self.state.nodes().filter(|it| it.lease != Lease::Never).count(), self.state.live_set().len());
+        let counted = self.state.counted_nodes(CellId::CLUSTER);
+        let all = counted.len();
+        let live = counted.iter().filter(|node| self.state.live_set().contains_key(node)).count();
         (live > 0 && 2 * live <= all).then(|| {
             format!("retained publishes are refused, because only {live} of {all} nodes are live: start or remove the others")
         })

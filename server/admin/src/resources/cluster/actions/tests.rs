@@ -181,6 +181,17 @@ fn the_status_says_which_losses_the_cluster_bears() {
 }
 
 #[test]
+fn a_dead_node_weakens_the_cluster_while_it_counts_for_retained_messages() {
+    let mut state = in_regions(&[""; 4]);
+    let incarnation = Incarnation { node: NodeId(4), number: IncarnationNumber(1) };
+    step(&mut state, CommandBody::RaiseLevel { to: rookery_metadata::Level::LATEST });
+    step(&mut state, CommandBody::ExpireLease { incarnation });
+    assert_eq!(layout(&state, &[&[1, 2, 3]]).0, "no node");
+    step(&mut state, CommandBody::Maintenance(rookery_metadata::Maintenance::StopCounting(incarnation)));
+    assert_eq!(layout(&state, &[&[1, 2, 3]]).0, "one node");
+}
+
+#[test]
 fn layouts_that_bear_less_than_they_seem_to_get_a_warning() {
     let warning = |regions: &[&str], voters: &[&[u64]]| {
         let [warning] = layout(&in_regions(regions), voters).1.try_into().unwrap();
