@@ -19,6 +19,6 @@ pub use grammar::{
 pub use hash::Seeded;
 pub use index::{Fingerprints, FingerprintsMut, Index, has_fingerprint};
 pub use named::{MAX_PARTITIONS, NamedQueue, Partition, PartitionTopics, QueueFilter, QueueOptions, ReplayFrom};
-pub use read_rights::ReadRights;
+pub use read_rights::{FilterWithExceptions, ReadRights};
 pub use share::{Candidate, Choice, Locality, Readiness, ShareStrategy, choose, mix, name_hash, rendezvous};
 pub use variables::{Claims, VARIABLES, Variables};

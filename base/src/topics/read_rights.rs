@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::cover::intersection;
+use super::cover::{intersection, overlap};
 use super::grammar::matches;
 
 /// Bytes that a rule counts besides its filter.
@@ -16,6 +16,12 @@ const BASE_BYTES: usize = 128;
 const NARROWED_FILTERS: usize = 64;
 /// Maximum number of intersections that it computes for one list of rules. Every replica does that work while it applies.
 const NARROWING_STEPS: usize = 1024;
+/// Maximum size of the exceptions of one filter, in bytes. Every worker of the cluster holds them.
+const EXCEPTION_BYTES: usize = 2048;
+/// Begins the text of a [`FilterWithExceptions`]. Because of the `$`, that text has no fingerprint.
+const EXCEPT: &str = "$except\0";
+/// Precedes each exception in that text. No filter contains it.
+const SEPARATOR: char = '\0';
 
 /// Lists of rules, each of which must allow a topic. In a list, the first matching rule decides.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,28 +33,96 @@ pub(super) struct Rule {
     pub allows: bool,
 }
 
+/// A part of a filter that the lists of rules so far allow.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Part {
+    filter: Arc<str>,
+    /// For each list, how many denying rules precede the rule that allows this part.
+    denials: Vec<usize>,
+}
+
+impl Part {
+    /// What the next list leaves of this part.
+    fn followed_by(&self, filter: Arc<str>, denials: usize) -> Self {
+        Self { filter, denials: [&self.denials[..], &[denials]].concat() }
+    }
+}
+
+/// The topics that match a filter, but none of its exceptions. It is encoded as one text, which travels like a filter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FilterWithExceptions<'a> {
+    /// The filter.
+    pub filter: &'a str,
+    exceptions: &'a str,
+}
+
+impl<'a> FilterWithExceptions<'a> {
+    /// Parses a result of [`ReadRights::narrow`]. `None` for an ordinary filter.
+    pub fn parse(text: &'a str) -> Option<Self> {
+        let (filter, exceptions) = text.strip_prefix(EXCEPT)?.split_once(SEPARATOR)?;
+        Some(Self { filter, exceptions })
+    }
+
+    /// Whether one of the exceptions matches this valid topic name.
+    pub fn excepts(&self, topic: &str) -> bool {
+        self.exceptions.split(SEPARATOR).any(|exception| matches(exception, topic))
+    }
+
+    /// Encodes `filter` with those of the `denied` filters that overlap it. Without any, it stays an ordinary filter.
+    fn encode(filter: &str, denied: impl Iterator<Item = &'a str>) -> Arc<str> {
+        let mut exceptions = String::new();
+        for exception in denied {
+            if exceptions.len() + exception.len() < EXCEPTION_BYTES && overlap(filter, exception) {
+                exceptions.push(SEPARATOR);
+                exceptions.push_str(exception);
+            }
+        }
+        if exceptions.is_empty() { filter.into() } else { format!("{EXCEPT}{filter}{exceptions}").into() }
+    }
+}
+
 impl ReadRights {
     /// Whether the client may receive messages with this valid topic name.
     pub fn allow(&self, topic: &str) -> bool {
         self.0.iter().all(|rules| rules.iter().find(|it| matches(&it.filter, topic)).is_some_and(|it| it.allows))
     }
 
-    /// Filters within `filter` that match all its allowed topics. A filter cannot express an exception, so they may also
-    /// match denied topics.
+    /// Splits `filter` into parts that match its allowed topics. A part is a filter or a [`FilterWithExceptions`]. If
+    /// the rules exceed the bounds of this module, the parts also match some denied topics.
     pub fn narrow(&self, filter: &Arc<str>) -> BTreeSet<Arc<str>> {
-        let mut parts = BTreeSet::from([filter.clone()]);
+        let mut parts = BTreeSet::from([Part { filter: filter.clone(), denials: Vec::new() }]);
         for rules in &self.0 {
-            let allowed = rules.iter().filter(|rule| rule.allows);
-            if allowed.clone().count() * parts.len() > NARROWING_STEPS {
+            parts = Self::narrow_by(rules, &parts).unwrap_or_else(|| {
+                // The rules before the first one that allows hold for all topics.
+                let leading = rules.iter().take_while(|rule| !rule.allows).count();
+                parts.iter().map(|part| part.followed_by(part.filter.clone(), leading)).collect()
+            });
+        }
+        let encode = |part: &Part| {
+            let lists = self.0.iter().zip(&part.denials);
+            let denials = lists.flat_map(|(rules, count)| rules.iter().filter(|rule| !rule.allows).take(*count));
+            FilterWithExceptions::encode(&part.filter, denials.take(NARROWING_STEPS).map(|rule| &*rule.filter))
+        };
+        parts.iter().map(encode).collect()
+    }
+
+    /// The intersections of `parts` with the rules that allow. `None` if they are too many.
+    fn narrow_by(rules: &[Rule], parts: &BTreeSet<Part>) -> Option<BTreeSet<Part>> {
+        if rules.iter().filter(|rule| rule.allows).count() * parts.len() > NARROWING_STEPS {
+            return None;
+        }
+        let mut narrowed = BTreeSet::new();
+        let mut denials = 0;
+        for rule in rules {
+            if !rule.allows {
+                denials += 1;
                 continue;
             }
-            let narrowed = allowed.flat_map(|rule| parts.iter().filter_map(|part| intersection(part, &rule.filter)));
-            let narrowed = BTreeSet::from_iter(narrowed.map(Arc::from));
-            if narrowed.len() <= NARROWED_FILTERS {
-                parts = narrowed;
-            }
+            let within =
+                |part: &Part| Some(part.followed_by(intersection(&part.filter, &rule.filter)?.into(), denials));
+            narrowed.extend(parts.iter().filter_map(within));
         }
-        parts
+        (narrowed.len() <= NARROWED_FILTERS).then_some(narrowed)
     }
 
     /// Approximate memory in bytes. It is the same on every platform, and more than the encoded size.
@@ -82,6 +156,22 @@ mod tests {
         assert_eq!(narrowed(NARROWING_STEPS + 1), ["0/#".into()]);
     }
 
+    fn is_in(part: &str, topic: &str) -> bool {
+        match FilterWithExceptions::parse(part) {
+            Some(part) => matches(part.filter, topic) && !part.excepts(topic),
+            None => matches(part, topic),
+        }
+    }
+
+    #[test]
+    fn exceptions_beyond_their_bound_are_left_out() {
+        let denied = (0..1000).map(|n| Rule { filter: format!("secret/{n}").into(), allows: false });
+        let rights = ReadRights([denied.chain([Rule { filter: "#".into(), allows: true }]).collect()].into());
+        let part = rights.narrow(&"#".into()).pop_first().unwrap();
+        assert!(part.len() <= EXCEPT.len() + 1 + EXCEPTION_BYTES);
+        assert_eq!(["secret/0", "secret/999", "open"].map(|topic| is_in(&part, topic)), [false, true, true]);
+    }
+
     proptest! {
         #[test]
         fn they_agree_with_their_acl(
@@ -92,12 +182,13 @@ mod tests {
             let acl = own.or(fallback).within(outer);
             let rights = acl.read_rights();
             let parts = rights.narrow(&filter.as_str().into());
-            prop_assert!(parts.iter().all(|part| validate_filter(part).is_ok()));
+            for part in &parts {
+                prop_assert!(validate_filter(FilterWithExceptions::parse(part).map_or(part, |it| it.filter)).is_ok());
+            }
             for topic in &topics {
                 prop_assert_eq!(rights.allow(topic), acl.may_receive(topic));
-                if rights.allow(topic) || !matches(&filter, topic) {
-                    prop_assert_eq!(parts.iter().any(|part| matches(part, topic)), matches(&filter, topic));
-                }
+                let is_wanted = rights.allow(topic) && matches(&filter, topic);
+                prop_assert_eq!(parts.iter().any(|part| is_in(part, topic)), is_wanted);
             }
         }
     }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use rookery_base::clock::Moment;
 use rookery_base::ids::BrokerId;
-use rookery_base::topics::{Fingerprints, Index, Seeded, ShareStrategy, validate_filter};
+use rookery_base::topics::{FilterWithExceptions, Fingerprints, Index, Seeded, ShareStrategy, validate_filter};
 use rookery_shard::worker_api::{Holder, Need};
 
 pub use self::subscriptions::Interest;
@@ -36,6 +36,8 @@ const REMEMBERED_TOPICS: usize = 16_384;
 const REMEMBERED_BYTES: usize = 16 << 20;
 /// Larger matches are not cached: delivering to so many receivers costs more than finding them.
 const REMEMBERED_MATCH_BYTES: usize = 1 << 20;
+/// Comparing a topic with so many bytes of exceptions counts as one step of a look-up.
+const EXCEPTION_STEP_BYTES: usize = 16;
 
 /// A subscriber in the index. Under each filter, connections come first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -55,7 +57,9 @@ pub struct Tenant {
     index: Index<Subscriber, Options>,
     /// The filters of other workers, nodes and shards that have fingerprints. The others are in `index`.
     elsewhere: Option<Elsewhere>,
-    /// The filters that each route has in `index`. Removing a route then needs no scan of the index.
+    /// The filters of full queues that have exceptions, each with its route and its whole text.
+    full_queues: Index<(RouteIndex, Arc<str>), ()>,
+    /// The filters that each route has in `index` and `full_queues`. Removing a route then needs no scan of these.
     texts: BTreeMap<RouteIndex, BTreeSet<Arc<str>>>,
     groups: Groups,
     /// By need and filter, with the `$share` prefix of shared ones.
@@ -91,6 +95,7 @@ impl Tenant {
             broker,
             index: Index::new(seed),
             elsewhere: None,
+            full_queues: Index::new(seed),
             texts: BTreeMap::new(),
             groups: Groups::default(),
             untold: Default::default(),
@@ -119,7 +124,7 @@ impl Tenant {
 
     /// Whether it has no clients, subscriptions or messages on this worker.
     pub(super) fn is_idle(&self) -> bool {
-        let has_filters = !self.index.is_empty() || self.elsewhere.is_some();
+        let has_filters = !self.index.is_empty() || self.elsewhere.is_some() || !self.full_queues.is_empty();
         self.connections == 0 && !has_filters && self.redelivery.is_empty()
     }
 
@@ -204,9 +209,27 @@ impl Tenant {
             same
         });
         let mut split = |kind| routes.split_off(routes.partition_point(|route| *route < kind));
-        let (fanouts, shards, full_queues) = (split(TO_FANOUT), split(TO_SHARD), split(TO_FULL_QUEUES));
+        let (fanouts, shards, mut full_queues) = (split(TO_FANOUT), split(TO_SHARD), split(TO_FULL_QUEUES));
         let (awaited, for_all) = (add_new(&mut routes, copies), add_new(&mut routes, unqueued));
+        self.add_full_queues_with_exceptions(topic, &mut full_queues);
         Matches { receivers, routes, awaited, for_all, shards, named, fanouts, full_queues, groups }
+    }
+
+    /// Adds the routes of the full queues that would get `topic` despite the exceptions of their filters.
+    fn add_full_queues_with_exceptions(&mut self, topic: &str, routes: &mut Vec<RouteIndex>) {
+        if self.full_queues.is_empty() {
+            return;
+        }
+        let mut compared = 0;
+        let steps = self.full_queues.for_each_match(topic, |(route, text), ()| {
+            if !routes.contains(route) {
+                compared += text.len();
+                if FilterWithExceptions::parse(text).is_some_and(|filter| !filter.excepts(topic)) {
+                    routes.push(*route);
+                }
+            }
+        });
+        self.count_steps(topic, steps + compared / EXCEPTION_STEP_BYTES);
     }
 
     fn changed(&mut self) {
@@ -281,7 +304,11 @@ impl Tenant {
             return self.queue_changed(route);
         }
         self.remove_route(route, filter);
-        if self.index.insert(filter.clone(), Subscriber::Route(need, route), ELSEWHERE).is_none() {
+        let is_new = match FilterWithExceptions::parse(filter) {
+            Some(parsed) => self.full_queues.insert(parsed.filter.into(), (route, filter.clone()), ()).is_none(),
+            None => self.index.insert(filter.clone(), Subscriber::Route(need, route), ELSEWHERE).is_none(),
+        };
+        if is_new {
             self.texts.entry(route).or_default().insert(filter.clone());
             self.kept_bytes.filters += kept_bytes::of_entry(filter);
         }
@@ -303,7 +330,11 @@ impl Tenant {
             self.forget_group(group);
             return self.queue_changed(route);
         }
-        if Need::ALL.iter().any(|need| self.index.remove(filter, &Subscriber::Route(*need, route)).is_some()) {
+        let was_known = match FilterWithExceptions::parse(filter) {
+            Some(parsed) => self.full_queues.remove(parsed.filter, &(route, filter.into())).is_some(),
+            None => Need::ALL.iter().any(|need| self.index.remove(filter, &Subscriber::Route(*need, route)).is_some()),
+        };
+        if was_known {
             self.texts.entry(route).and_modify(|texts| _ = texts.remove(filter));
             self.kept_bytes.filters -= kept_bytes::of_entry(filter);
         }

@@ -17,7 +17,7 @@ use crate::{Outcome, ShardState};
 pub enum Demand {
     /// Send them to the shard. A shared filter stands for a shared queue.
     Queue,
-    /// Refuse them, because a queue is full.
+    /// Refuse them, because a queue is full. The filter may [have exceptions](rookery_base::topics::FilterWithExceptions).
     Refuse,
     /// Send few of them at a time, because each goes into up to so many queues.
     Fanout(u32),

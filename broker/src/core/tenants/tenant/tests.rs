@@ -1,5 +1,7 @@
 //! One tenant by itself.
 
+use rookery_base::topics::{TopicRules, Variables, has_fingerprint};
+
 use super::*;
 
 const A: ConnKey = ConnKey { index: 1, generation: 1 };
@@ -79,4 +81,24 @@ fn a_change_voids_what_was_remembered() {
     t.subscribe(A, &"a".into(), options(QoS::AtMostOnce), 1);
     assert_ne!(before, t.generation());
     assert_eq!(t.matches("a").receivers.len(), 1);
+}
+
+#[test]
+fn a_full_queue_refuses_no_topic_that_is_hidden_from_its_session() {
+    let hiding = |denied: &str| {
+        let rules = TopicRules { publish: Vec::new(), subscribe: vec!["#".into()], deny: vec![denied.into()] };
+        rules.acl(&Variables::of("c")).read_rights().narrow(&"#".into()).pop_first().unwrap()
+    };
+    let refused =
+        |t: &mut Tenant| ["open", "secret/a", "secret/b"].map(|topic| t.matches(topic).full_queues == [TO_FULL_QUEUES]);
+    let mut t = tenant();
+    assert!(!has_fingerprint(&hiding("secret/#")), "workers need its text");
+    t.add_route(TO_FULL_QUEUES, &hiding("secret/#"), Need::Acceptance);
+    assert_eq!(refused(&mut t), [true, false, false]);
+    t.add_route(TO_FULL_QUEUES, &hiding("secret/b"), Need::Acceptance);
+    assert_eq!(refused(&mut t), [true, true, false], "another session may read more");
+    t.remove_route(TO_FULL_QUEUES, &hiding("secret/b"));
+    assert_eq!((refused(&mut t), t.is_idle()), ([true, false, false], false));
+    t.clear_route(TO_FULL_QUEUES);
+    assert_eq!((refused(&mut t), t.is_idle(), t.kept_bytes.filters), ([false; 3], true, 0));
 }

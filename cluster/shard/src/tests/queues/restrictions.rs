@@ -1,6 +1,6 @@
 //! Sessions whose filters exceed their rights.
 
-use rookery_base::topics::{TopicRules, Variables};
+use rookery_base::topics::{FilterWithExceptions, TopicRules, Variables};
 
 use super::*;
 
@@ -41,7 +41,9 @@ fn a_full_queue_refuses_only_within_the_filters_that_it_may_read() {
         QueueLimits { most: QueueSize { messages: 1, bytes: 100 }, age: 0, when_full: WhenFull::Refuse };
     shard.append(&filling);
     let refused = shard.state().filter_counts.keys().filter(|(.., demand)| *demand == Demand::Refuse);
-    assert_eq!(Vec::from_iter(refused.map(|(_, filter, _)| &**filter)), ["news/#"]);
+    let refused = Vec::from_iter(refused.map(|(_, text, _)| FilterWithExceptions::parse(text).unwrap()));
+    let [refused] = refused[..] else { panic!("{refused:?}") };
+    assert_eq!((refused.filter, refused.excepts("news/draft"), refused.excepts("news/1")), ("news/#", true, false));
     assert_eq!(ShardState::restore(&shard.state().snapshot()).as_ref(), Ok(shard.state()));
     shard.connect_at(A, "c", true);
     assert!(shard.state().filter_counts.is_empty() && shard.state().restrictions.is_empty());
