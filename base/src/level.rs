@@ -77,6 +77,8 @@ impl Level {
     pub const WORK_QUEUES: Level = Level(14);
     /// A node that has been replaced does not count towards the majority for retained messages.
     pub const RETAINED_WITHOUT_DEAD: Level = Level(14);
+    /// A node reports its full disk also to the shards of which it has no replica.
+    pub const ALL_DISKS: Level = Level(14);
     /// The highest level that this binary supports.
     pub const LATEST: Level = Level(14);
 }

@@ -89,7 +89,7 @@ pub(super) async fn run(feeds: Feeds) {
                 let is_busy = std::mem::replace(&mut commands, applied) != applied;
                 let written = *retained_written.borrow();
                 let has_retained = std::mem::replace(&mut last_written, written) != written;
-                config.weigh_retained(&feeds.0.pressure, disk);
+                config.weigh_retained(&feeds.0.pressure, &[disk]);
                 config.sources.set_lag(&config.shards, config.host.lag());
                 if (is_busy || has_retained || disk != DiskFill::Room) && !std::mem::replace(&mut looks_at_disk, true) {
                     running.push(look_at_disk(config.clone()).boxed());

@@ -7,7 +7,7 @@ use rookery_shard::worker_api::{Consumer, ConsumerOrder, FeedOrder, Holder, Inte
 use rookery_shard::{Demand, FilterChange};
 
 use super::consumers::Consumers;
-use super::pressure::DiskFill;
+use super::pressure::Disks;
 use super::wire::{Cursor, FRAME_BYTES, Request};
 
 /// So many requests to close a feed may wait for another request.
@@ -20,7 +20,7 @@ pub(super) struct Following {
     rewound: BTreeSet<Reader>,
     pub(super) consumers: Consumers,
     link: Option<Linked>,
-    disk: DiskFill,
+    disk: Disks,
     /// The holders of the filters that workers have got from any link.
     holders: BTreeSet<Holder>,
     /// The last version of the filters that has arrived whole.
@@ -61,7 +61,7 @@ impl Following {
         // This also tells the leader that it knows all consumers of this node.
         requests.push_back(Request::Filters(self.received));
         requests.extend(self.readers.iter().map(open));
-        requests.extend((self.disk != DiskFill::Room).then_some(Request::Disk(self.disk)));
+        requests.extend((self.disk != Disks::default()).then(|| self.disk.request()));
         self.link = Some(Linked { requests, is_urgent: true, ..Linked::default() });
     }
 
@@ -119,9 +119,9 @@ impl Following {
         }
     }
 
-    pub(super) fn set_disk_fill(&mut self, fill: DiskFill) {
+    pub(super) fn set_disk_fill(&mut self, fill: Disks) {
         if std::mem::replace(&mut self.disk, fill) != fill {
-            self.request(Request::Disk(fill));
+            self.request(fill.request());
         }
     }
 

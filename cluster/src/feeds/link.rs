@@ -13,7 +13,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
 use super::following::{Following, OutOfOrder};
-use super::pressure::Pressure;
+use super::pressure::{Disks, Pressure};
 use super::source::until_leader;
 use super::wire::{Reply, Request};
 use super::{DiskFill, FeedsConfig, service};
@@ -63,7 +63,7 @@ impl Link {
         self.change(|following| following.consume(worker, consumer, order));
     }
 
-    pub(super) fn set_disk_fill(&self, fill: DiskFill) {
+    pub(super) fn set_disk_fill(&self, fill: Disks) {
         self.change(|following| following.set_disk_fill(fill));
     }
 
@@ -201,9 +201,10 @@ impl Link {
                 self.pass_jobs(jobs.into_iter().map(|(to, job, terms)| (to, Job { terms: Some(terms), ..job })));
             }
             Reply::Confirmed(jobs) => self.state.lock().following.consumers.on_confirmed(jobs),
-            Reply::Disk(fill) => {
-                config.weigh_retained(&self.pressure, fill);
-                config.press(&self.pressure, |it| it.on_disk(shard, fill));
+            Reply::Disk(replicas) => return self.take(Reply::Disks(Disks { replicas, others: DiskFill::Room })),
+            Reply::Disks(disks) => {
+                config.weigh_retained(&self.pressure, &[disks.replicas, disks.others]);
+                config.press(&self.pressure, |it| it.on_disks(shard, disks));
             }
             Reply::Usage { changes, is_whole } => {
                 let limits = |broker| config.host.limits(broker);

@@ -48,8 +48,8 @@ use tokio::task::JoinSet;
 use self::appender::Appender;
 pub use self::inspect::{MessagesCursor, MessagesPart, copy_messages, with_dates};
 use self::link::Link;
-use self::pressure::Pressure;
 pub use self::pressure::{BrokerQueueLimits, DiskFill};
+use self::pressure::{Disks, Pressure};
 pub use self::replica::{OnApplied, Replica, Sources};
 pub use self::service::add_service_to;
 use crate::control::SharedMeta;
@@ -123,9 +123,9 @@ impl FeedsConfig {
     }
 
     /// While a disk is low, retained messages count in the choice of the brokers that are refused. `reported` is
-    /// the state of a disk that `pressure` may not know yet.
-    fn weigh_retained(&self, pressure: &Mutex<Pressure>, reported: DiskFill) {
-        if reported == DiskFill::Low || pressure.lock().is_any_disk_low() {
+    /// the state of disks that `pressure` may not know yet.
+    fn weigh_retained(&self, pressure: &Mutex<Pressure>, reported: &[DiskFill]) {
+        if reported.contains(&DiskFill::Low) || pressure.lock().is_any_disk_low() {
             let retained = self.host.retained_bytes();
             self.press(pressure, |it| it.on_retained(retained));
         }
@@ -208,10 +208,10 @@ impl Feeds {
 
     fn set_disk_fill(&self, fill: DiskFill) {
         let Inner { config, links, pressure, .. } = &*self.0;
-        config.weigh_retained(pressure, fill);
+        config.weigh_retained(pressure, &[fill]);
         config.press(pressure, |it| it.on_own_disk(fill));
         for (shard, link) in links {
-            link.set_disk_fill(config.sources.replica(*shard).map_or(DiskFill::Room, |_| fill));
+            link.set_disk_fill(Disks::of_node(fill, config.sources.replica(*shard).is_some(), config.meta.level()));
         }
     }
 

@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rookery_base::ids::{BrokerId, GroupId};
+use rookery_base::level::Level;
 use rookery_base::limits::{SMALL_BROKER_BYTES, disk_low_watermark, disk_reserve};
 use rookery_shard::worker_api::Refusals;
 use rookery_shard::{BrokerFill, QueueLimits, QueueSize, WhenFull};
 use serde::{Deserialize, Serialize};
 
-/// Stands for this node's disk among those of the shards. No queue is in this group.
-const OWN_DISK: GroupId = GroupId::METADATA;
+/// Stands among the shards for the disks that only retained messages need. No queue is in this group.
+const RETAINING: GroupId = GroupId::METADATA;
 
 /// What a broker's queues may hold.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -45,8 +46,35 @@ impl DiskFill {
     }
 }
 
+/// The fullest disks of some nodes, as they matter to one shard.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Disks {
+    /// Of the nodes with a replica of the shard. These store its queues, and retained messages.
+    pub replicas: DiskFill,
+    /// Of the other nodes, which store retained messages too.
+    pub others: DiskFill,
+}
+
+impl Disks {
+    /// The disk of one node.
+    pub(super) fn of_node(fill: DiskFill, has_replica: bool, level: Level) -> Self {
+        match has_replica {
+            true => Self { replicas: fill, others: DiskFill::Room },
+            false if level >= Level::ALL_DISKS => Self { replicas: DiskFill::Room, others: fill },
+            false => Self::default(),
+        }
+    }
+
+    pub(super) fn fullest(self, other: Self) -> Self {
+        Self { replicas: self.replicas.max(other.replicas), others: self.others.max(other.others) }
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Pressure {
+    own_disk: DiskFill,
+    /// Each shard's last report of [`Disks::others`].
+    other_disks: BTreeMap<GroupId, DiskFill>,
     /// Only brokers and shards with messages.
     usage: BTreeMap<BrokerId, BTreeMap<GroupId, QueueSize>>,
     /// Only brokers without room.
@@ -127,12 +155,18 @@ impl Pressure {
     /// The shards that refuse the messages of any broker.
     pub(super) fn shards_without_room(&self) -> usize {
         let Refusals { full_shards, low_shards, large_brokers, .. } = &self.refusals;
-        let count = |groups: &BTreeSet<GroupId>| groups.iter().filter(|group| **group != OWN_DISK).count();
+        let count = |groups: &BTreeSet<GroupId>| groups.iter().filter(|group| **group != RETAINING).count();
         count(full_shards) + if large_brokers.is_empty() { 0 } else { count(low_shards) }
     }
 
-    /// Takes the state of a shard's fullest disk.
-    pub(super) fn on_disk(&mut self, shard: GroupId, fill: DiskFill) {
+    /// Takes a shard's report of disks.
+    pub(super) fn on_disks(&mut self, shard: GroupId, disks: Disks) {
+        self.on_disk(shard, disks.replicas);
+        self.other_disks.insert(shard, disks.others);
+        self.update_retaining();
+    }
+
+    fn on_disk(&mut self, shard: GroupId, fill: DiskFill) {
         self.has_changed |= set(&mut self.refusals.full_shards, shard, fill == DiskFill::Full);
         if set(&mut self.refusals.low_shards, shard, fill == DiskFill::Low) {
             self.has_changed = true;
@@ -142,7 +176,12 @@ impl Pressure {
 
     /// Takes the state of this node's disk, which has retained messages even if it has no replica of a shard.
     pub(super) fn on_own_disk(&mut self, fill: DiskFill) {
-        self.on_disk(OWN_DISK, fill);
+        self.own_disk = fill;
+        self.update_retaining();
+    }
+
+    fn update_retaining(&mut self) {
+        self.on_disk(RETAINING, self.other_disks.values().copied().fold(self.own_disk, DiskFill::max));
     }
 
     pub(super) fn is_any_disk_low(&self) -> bool {
@@ -220,6 +259,19 @@ mod tests {
         assert_eq!((refused(&pressure), pressure.shards_without_room()), (vec![], 0), "the shard is on other disks");
         pressure.on_disk(SHARD, DiskFill::Low);
         assert_eq!(refused(&pressure), [2, 3]);
+    }
+
+    #[test]
+    fn a_full_disk_without_replicas_refuses_retained_messages_and_no_queued_ones() {
+        let mut pressure = Pressure::default();
+        let refuses_retained = |pressure: &Pressure| pressure.refusals.lacks_any_disk(BrokerId(1));
+        pressure.on_disks(SHARD, Disks { replicas: DiskFill::Room, others: DiskFill::Full });
+        pressure.on_disks(GroupId(2), Disks::default());
+        pressure.on_own_disk(DiskFill::Room);
+        assert!(refuses_retained(&pressure));
+        assert_eq!((refused(&pressure), pressure.shards_without_room()), (vec![], 0));
+        pressure.on_disks(SHARD, Disks::default());
+        assert!(!refuses_retained(&pressure));
     }
 
     #[test]

@@ -11,7 +11,7 @@ use rookery_shard::{FilterChange, QueueSize, QueueUsage, QueuedFilters};
 use rookery_storage::messages::{Amount, Key, Positions};
 
 use super::journal::Journal;
-use super::pressure::DiskFill;
+use super::pressure::{DiskFill, Disks};
 use super::wire::{Cursor, Reply, Request, frames};
 
 /// Versions of the filters that a node may not have applied. Further changes are collected into one version.
@@ -62,9 +62,9 @@ struct Follower {
     jobs: Vec<(Consumer, Job)>,
     /// The finished jobs that it has yet to hear are committed.
     confirmed: BTreeMap<(Consumer, QueueId), Vec<Range<u64>>>,
-    disk: DiskFill,
+    disk: Disks,
     /// What it was last told about disks, and about what the queues hold.
-    told_disk: Option<DiskFill>,
+    told_disk: Option<Disks>,
     told_usage: Option<QueueUsage>,
 }
 
@@ -103,7 +103,7 @@ impl Readers {
     }
 
     pub(super) fn end_link(&mut self, link: LinkId) {
-        if self.links.remove(&link).is_some_and(|follower| follower.disk != DiskFill::Room) {
+        if self.links.remove(&link).is_some_and(|follower| follower.disk != Disks::default()) {
             self.wake_all();
         }
         self.by_queue.retain(|_, reading| reading.link != link);
@@ -179,8 +179,12 @@ impl Readers {
         match request {
             Request::Feed(reader, order) => self.on_order(link, reader, order),
             Request::Consume(consumer, order) => self.dispatchers.on_order((link, consumer), order),
-            Request::Disk(fill) => {
-                follower.disk = fill;
+            Request::Disk(replicas) => {
+                follower.disk = Disks { replicas, others: DiskFill::Room };
+                self.wake_all();
+            }
+            Request::Disks(disks) => {
+                follower.disk = disks;
                 self.wake_all();
             }
             Request::Filters(after) => follower.asked = Some(after),
@@ -259,7 +263,7 @@ impl Readers {
 
     /// The link's jobs, and what it has yet to be told about disks and about what the queues hold.
     pub(super) fn next_news(&mut self, link: LinkId) -> Vec<Reply> {
-        let fullest = self.links.values().map(|follower| follower.disk).max().unwrap_or_default();
+        let fullest = self.links.values().map(|follower| follower.disk).fold(Disks::default(), Disks::fullest);
         let Some(follower) = self.links.get_mut(&link) else { return Vec::new() };
         let (mut plain, mut with_terms) = (Vec::new(), Vec::new());
         for (consumer, job) in std::mem::take(&mut follower.jobs) {
@@ -275,7 +279,7 @@ impl Readers {
         replies.extend(
             frames(confirmed.collect(), |(.., it)| 32 + 20 * it.ranges().len()).into_iter().map(Reply::Confirmed),
         );
-        replies.extend((follower.told_disk.replace(fullest) != Some(fullest)).then_some(Reply::Disk(fullest)));
+        replies.extend((follower.told_disk.replace(fullest) != Some(fullest)).then(|| fullest.reply()));
         if let Some(now) =
             self.usage.as_ref().filter(|now| follower.told_usage.as_ref().is_none_or(|it| !it.ptr_eq(now)))
         {

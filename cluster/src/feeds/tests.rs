@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::{Bytes, BytesMut};
 use rookery_base::clock::UnixMillis;
 use rookery_base::ids::{BrokerId, Epoch, GroupId, Incarnation, IncarnationNumber, NodeId, Nonce, QueueId, WorkerId};
+use rookery_base::level::Level;
 use rookery_shard::worker_api::{FeedOrder, InterestChange, Reader, Run, Stretch};
 use rookery_shard::{
     Append, BrokerFill, Demand, Item, Matching, Outcome, Publish, QueueLimits, QueueSize, QueuedFilters, Receivers,
@@ -13,6 +14,7 @@ use rookery_shard::{
 
 use super::appends::{Answered, AppendStream, Ended, Proposed};
 use super::following::{Following, OutOfOrder};
+use super::pressure::{DiskFill, Disks};
 use super::readers::{Readers, message_replies};
 use super::wire::{Reply, Request};
 
@@ -169,6 +171,29 @@ fn a_link_hears_what_the_nodes_have_seen_only_when_a_suback_can_leave() {
         let reply = is_told.then(|| Reply::Seen(vec![(A, 7), (B, version)]));
         assert_eq!([1, 1, 2].map(|link| readers.next_seen(link)), [reply, None, None], "{link} has {version}");
     }
+}
+
+#[test]
+fn a_node_without_a_replica_reports_its_disk_once_all_nodes_understand_that() {
+    let mut readers = Readers::default();
+    [(1, A), (2, B)].into_iter().for_each(|(link, node)| readers.begin_link(link, node));
+    let mut following = Following::default();
+    following.begin_link();
+    let full_elsewhere = Reply::Disks(Disks { replicas: DiskFill::Room, others: DiskFill::Full });
+    for (has_replica, level, expected) in [
+        (true, Level::QUEUES_IN_USE, Reply::Disk(DiskFill::Full)),
+        (false, Level::QUEUES_IN_USE, Reply::Disk(DiskFill::Room)),
+        (false, Level::ALL_DISKS, full_elsewhere),
+    ] {
+        following.set_disk_fill(Disks::of_node(DiskFill::Full, has_replica, level));
+        for request in following.take_requests() {
+            assert!(level >= Level::ALL_DISKS || !matches!(request, Request::Disks(_)));
+            readers.on_request(1, request);
+        }
+        assert_eq!(readers.next_news(2), [expected]);
+    }
+    readers.end_link(1);
+    assert_eq!(readers.next_news(2), [Reply::Disk(DiskFill::Room)]);
 }
 
 #[test]

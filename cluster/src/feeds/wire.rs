@@ -6,7 +6,7 @@ use rookery_shard::{FilterChange, QueueSize};
 use rookery_storage::messages::Positions;
 use serde::{Deserialize, Serialize};
 
-use super::pressure::DiskFill;
+use super::pressure::{DiskFill, Disks};
 
 /// A message on a link is closed once it has so many bytes.
 pub(super) const FRAME_BYTES: usize = 256 << 10;
@@ -24,6 +24,8 @@ pub(super) enum Request {
     Disk(DiskFill),
     /// Asks for the filters after this version, or for all.
     Filters(Option<u64>),
+    /// Replaces `Disk` while a node without a replica has little room. Needs `Level::ALL_DISKS`.
+    Disks(Disks),
 }
 
 /// From the leader to a node.
@@ -51,6 +53,20 @@ pub(super) enum Reply {
     JobsWithTerms(Vec<(Consumer, Job, JobTerms)>),
     /// These finished jobs need not be repeated to another leader.
     Confirmed(Vec<(Consumer, QueueId, Positions)>),
+    /// Replaces `Disk` while a node sends [`Request::Disks`].
+    Disks(Disks),
+}
+
+impl Disks {
+    /// In the form of release 0.2.0, if that can express it.
+    pub(super) fn request(self) -> Request {
+        if self.others == DiskFill::Room { Request::Disk(self.replicas) } else { Request::Disks(self) }
+    }
+
+    /// In the form of release 0.2.0, if that can express it.
+    pub(super) fn reply(self) -> Reply {
+        if self.others == DiskFill::Room { Reply::Disk(self.replicas) } else { Reply::Disks(self) }
+    }
 }
 
 impl Request {
