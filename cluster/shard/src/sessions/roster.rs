@@ -53,15 +53,15 @@ impl ShardState {
         let (queue, count) = (self.queue(session.id)?, |count: u64| u32::try_from(count).unwrap_or(u32::MAX));
         let (state, expiry) = (queue.state(), self.lasts(key, session).unwrap_or(0));
         let sent: u64 = state.waiting.within(0..state.sent).map(|range| range.end - range.start).sum();
-        // After a crash, the time at which the session expires says about when its connection was lost.
-        let away_for =
-            session.ends.map_or(0, |ends| (u64::from(expiry) * 1000).saturating_sub(ends.saturating_sub(self.time)));
+        // After a crash or a restore, only the time at which the session expires says about when its connection was lost.
+        let away_for = |ends: u64| (u64::from(expiry) * 1000).saturating_sub(ends.saturating_sub(self.time));
+        let estimate = session.ends.map_or(0, |ends| now.0.saturating_sub(away_for(ends)));
         Some(SeenClient {
             key: (key.broker, key.client.clone()),
             node,
             epoch: Epoch(0),
             connection: None,
-            since: Some(queue.left_at()).filter(|at| at.0 > 0).unwrap_or(UnixMillis(now.0.saturating_sub(away_for))),
+            since: Some(queue.left_at()).filter(|at| at.0 > 0).unwrap_or(UnixMillis(estimate)),
             credential: String::new(),
             session_expiry: expiry,
             queued: count(queue.size().messages.saturating_sub(sent)),

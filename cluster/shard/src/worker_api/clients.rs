@@ -121,7 +121,7 @@ pub struct SeenClient {
     pub epoch: Epoch,
     /// Its connection. `None`: only the session is there.
     pub connection: Option<SeenConnection>,
-    /// When the connection began. Without one: since when the node has kept the session.
+    /// When the connection began. Without one: since when the node has kept the session, or 0 if that is unknown.
     pub since: UnixMillis,
     /// The ID of its credential; empty if the node does not know it.
     pub credential: String,

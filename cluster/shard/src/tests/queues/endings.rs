@@ -1,9 +1,10 @@
 //! Queues that end.
 
+use rookery_base::clock::UnixMillis;
 use rookery_base::ids::{GroupId, SessionName};
 
 use super::*;
-use crate::worker_api::Membership;
+use crate::worker_api::{Home, Membership};
 
 #[test]
 fn sessions_that_expire_together_end_in_steps_between_other_commands() {
@@ -19,6 +20,18 @@ fn sessions_that_expire_together_end_in_steps_between_other_commands() {
     };
     tick(0);
     assert_eq!([60_000; 3].map(tick), [(EXPIRY_STEP + 1, Some(0)), (1, Some(0)), (0, None)]);
+}
+
+#[test]
+fn the_absence_of_a_restored_session_does_not_begin_with_each_query() {
+    let mut shard = Shard::new();
+    let key = |client: &str| ClaimKey { broker: BROKER, client: client.into() };
+    let session = |client, id, expiry| crate::BackupEntry::Session { key: key(client), id: SessionId(id), expiry };
+    let entries = vec![session("expires", 1, 60), session("stays", 2, u32::MAX)];
+    shard.apply(&Command::Restore { home: Home { incarnation: B, worker: WorkerId(0) }, entries }.encode());
+    [0, 5000].into_iter().for_each(|millis| _ = shard.apply(&Command::Tick { by: A, millis }.encode()));
+    let since = |client| shard.state().describe_session(&key(client), (A.node, UnixMillis(100_000))).unwrap().since;
+    assert_eq!(["expires", "stays"].map(since), [UnixMillis(95_000), UnixMillis(0)]);
 }
 
 /// The leader has seen the group without a member, and proposes its end just when a new one joins.

@@ -238,7 +238,7 @@ fn message(caller: &Caller, seen: SeenClient) -> ApiResult<admin::Client> {
         seen.subscriptions.iter().map(|(filter, options)| (filter.to_string(), (options & 0b11) as u32));
     let mut shown = admin::Client {
         node: caller.node_name(seen.node),
-        since: rfc3339(seen.since),
+        since: if seen.since.0 == 0 { String::new() } else { rfc3339(seen.since) },
         credential: seen.credential,
         session_expiry: seen.session_expiry,
         queued: seen.queued,
