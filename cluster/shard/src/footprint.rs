@@ -37,6 +37,11 @@ pub(crate) fn of_rights(bytes: u64) -> usize {
     if bytes == 0 { 0 } else { FILTER_BYTES + COPIES * bytes as usize }
 }
 
+/// A note, which counts `bytes` against the limits of notes.
+pub fn of_note(bytes: u64) -> usize {
+    COPIES * bytes as usize
+}
+
 /// A will of this size whose connection has ended.
 pub fn of_will(bytes: usize) -> usize {
     WILL_BYTES + COPIES * bytes

@@ -10,13 +10,15 @@ use rookery_base::consensus::ProposeError;
 use rookery_base::ids::{BrokerId, Epoch, GroupId, SessionId, SessionName};
 use rookery_base::limits::PUBLISH_TIMEOUT;
 use rookery_base::quota::{Limits, Quota};
+use rookery_broker::budgets::Budgets;
+use rookery_broker::core::MemoryBudget as _;
 use rookery_broker::mqtt::codec::{Connack, ReasonCode};
 use rookery_broker::mqtt::session::CLAIM;
 use rookery_edge::local::Refused;
 use rookery_shard::worker_api::Subscription;
 use rookery_shard::{
     Command, Edit, Keeper, Note, NoteAction, NoteCommand, NoteId, NoteOutcome, Outcome, Refusal, ShardLimits,
-    Subscribing,
+    Subscribing, footprint,
 };
 use tokio::time::{sleep, timeout};
 
@@ -25,6 +27,8 @@ use super::members::{Member, Membership};
 
 /// Commands that are on their way to one shard. They share its queue of proposals with claims.
 const PROPOSALS: Limits = Limits { node: 512, ..Limits::NONE };
+/// A connection to a stored session may write so many bytes into its note, even if the hub has used up its memory.
+const SMALL_NOTE_BYTES: u64 = 1 << 10;
 /// Between attempts to reach a shard.
 pub(super) const PAUSES: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 /// How long a client or a REST call waits for a shard, which may have to elect a leader.
@@ -45,6 +49,14 @@ pub(super) fn unavailable() -> Refused {
     Refused::with(ReasonCode::SERVER_UNAVAILABLE, "a session shard does not respond")
 }
 
+/// Whether the hub's share of `limits.session_mib` has room for `action`. Otherwise the shard lets no note grow.
+fn has_memory(budgets: &Budgets, broker: BrokerId, action: &NoteAction) -> bool {
+    let bytes = action.written_bytes();
+    // The worker has checked a new session already, and an existing one must be able to resume.
+    let is_admitted = matches!(action, NoteAction::Open { id: NoteId::Session(_), .. }) && bytes <= SMALL_NOTE_BYTES;
+    is_admitted || budgets.has_room_to_store(broker, None, footprint::of_note(bytes))
+}
+
 impl Hubs {
     /// The claim that a worker's CONNACK names.
     pub(super) fn claim_in(&self, connack: &Connack, broker: BrokerId, client: &str) -> Option<Claim> {
@@ -60,7 +72,8 @@ impl Hubs {
         // A late copy of a change could undo one that was made after its repetition.
         let is_repeatable = !matches!(action, NoteAction::Change(..));
         let sessions = self.state().broker(broker).map_or(0, |it| it.settings.limits.sessions);
-        let room = ShardLimits::note_bytes(sessions, self.state().shards_of_broker(broker));
+        let limit = ShardLimits::note_bytes(sessions, self.state().shards_of_broker(broker));
+        let room = if has_memory(&self.parts.budgets, broker, &action) { limit } else { 0 };
         let (command, mut failures) = (Command::Note(Box::new(NoteCommand { broker, room, action })).encode(), 0);
         let turns = self.proposals.0.lock().entry(shard).or_insert_with(|| Quota::new(PROPOSALS)).clone();
         let holder = self.state().holder(broker);
@@ -183,5 +196,26 @@ impl Drop for OwnNote {
             let leave = NoteAction::Leave { id: self.id, by: self.by, edits: Vec::new() };
             self.hubs.spawn(async move { drop(hubs.propose(shard, broker, leave).await) });
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rookery_base::quota::Holder;
+    use rookery_shard::SessionChange;
+    use rookery_shard::footprint::Stored;
+
+    use super::*;
+
+    #[test]
+    fn notes_grow_only_within_the_hubs_share_of_the_memory_for_sessions() {
+        let budgets = Budgets::shared_by(Arc::new(|broker| Holder::NODE.broker(broker)), 0, 0, 16 << 20);
+        let fits = |hub, sessions| {
+            let edit = SessionChange::Edit(vec![Edit::Set("f".to_owned(), vec![0; 1000].into())]);
+            has_memory(&budgets, BrokerId(hub), &NoteAction::Change(vec![SessionId(1); sessions], edit))
+        };
+        assert_eq!([fits(1, 1), fits(1, 10_000)], [true, false]);
+        budgets.book_stored(BrokerId(1), Stored::default(), Stored { bytes: 15 << 20, largest: None });
+        assert_eq!([fits(1, 1), fits(2, 1)], [false, true]);
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use rookery_base::ids::{BrokerId, Epoch, Incarnation, QueueId, SessionId};
 
 use super::{Edit, Keeper, Note, NoteAction, NoteCommand, NoteId, NoteOutcome, SessionChange, Stage, Subscribing};
-use crate::{ClaimKey, Outcome, Refusal, ShardState};
+use crate::{ClaimKey, Outcome, Refusal, ShardState, footprint};
 
 fn answer(outcome: NoteOutcome) -> Outcome {
     Outcome::Note(Box::new(outcome))
@@ -57,7 +57,8 @@ impl ShardState {
             NoteAction::Remove(ids) => {
                 for id in ids {
                     if self.note(id).is_some_and(|note| note.key.broker == broker && note.stage != Stage::Open) {
-                        self.notes.remove(id);
+                        let removed = self.notes.remove(id).as_ref().map_or(0, Note::bytes);
+                        self.count_memory(broker, 0, footprint::of_note(removed));
                     }
                 }
             }
@@ -79,7 +80,9 @@ impl ShardState {
     }
 
     fn put_note(&mut self, id: NoteId, note: Note) {
-        let is_new = self.note(id).is_none();
+        let replaced = self.note(id).map(Note::bytes);
+        let is_new = replaced.is_none();
+        self.count_memory(note.key.broker, footprint::of_note(note.bytes()), replaced.map_or(0, footprint::of_note));
         let session = self.sessions.get(&note.key).filter(|session| is_new && id == NoteId::Session(session.id));
         self.queues.news.has_leftovers |= note.stage != Stage::Open;
         self.notes.put(id, note);

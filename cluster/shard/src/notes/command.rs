@@ -62,6 +62,25 @@ pub enum NoteAction {
     Remove(Vec<NoteId>),
 }
 
+impl NoteAction {
+    /// The bytes of the fields that it sets, in all notes together.
+    pub fn written_bytes(&self) -> u64 {
+        let (edits, notes) = match self {
+            Self::Open { edits, .. }
+            | Self::Edit { edits, .. }
+            | Self::Leave { edits, .. }
+            | Self::Take { edits, .. } => (edits, 1),
+            Self::Change(ids, SessionChange::Edit(edits) | SessionChange::Close(edits)) => (edits, ids.len()),
+            Self::Change(..) | Self::Filters { .. } | Self::End { .. } | Self::Told(_) | Self::Remove(_) => return 0,
+        };
+        let bytes = edits.iter().map(|edit| match edit {
+            Edit::Set(name, value) => name.len() + value.len(),
+            Edit::Clear(_) => 0,
+        });
+        (notes * bytes.sum::<usize>()) as u64
+    }
+}
+
 /// What anybody can do to a session with a note, whether a connection serves it or not.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SessionChange {

@@ -123,6 +123,22 @@ fn a_note_outlives_its_session_and_one_node_takes_it() {
 }
 
 #[test]
+fn a_note_counts_in_the_memory_of_its_broker_until_it_is_removed() {
+    let mut shard = Shard::new();
+    let memory = |shard: &Shard| shard.state().tally(BROKER).memory;
+    let client = shard.noted("a", false);
+    shard.change(&client, SessionChange::Edit(set("")));
+    let before = memory(&shard);
+    shard.change(&client, SessionChange::Edit(set(&"x".repeat(1000))));
+    assert_eq!(memory(&shard), before + 2000);
+    assert_eq!(ShardState::restore(&shard.state().snapshot()).unwrap().tally(BROKER).memory, memory(&shard));
+    shard.change(&client, SessionChange::Close(Vec::new()));
+    assert!(memory(&shard) > 2000, "the note outlives its session");
+    shard.act(NoteAction::Remove(vec![client.note()]));
+    assert_eq!(memory(&shard), 0);
+}
+
+#[test]
 fn a_lossless_session_ends_instead_of_losing_a_message() {
     for when_full in [WhenFull::DropNewest, WhenFull::DropOldest] {
         let mut shard = Shard::new();
