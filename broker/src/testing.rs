@@ -21,6 +21,7 @@ use self::shard::Event;
 pub use self::shard::Shard;
 use crate::core::{Admitted, ConnKey, Core, Effect, Input, Settings, Transport, View};
 use crate::mqtt::codec::{Packet, ReasonCode, Sender, Version, decode, encode, split};
+use crate::mqtt::session::Ending;
 
 /// The only broker that a [`TestView`] has settings for.
 pub const BROKER: BrokerId = BrokerId(9);
@@ -86,8 +87,9 @@ impl View for TestView {
         self.known_epoch
     }
 
-    fn admits(&self, admitted: &Admitted) -> Result<(), ReasonCode> {
-        if self.revoked.contains(&*admitted.jti) { Err(ReasonCode::NOT_AUTHORIZED) } else { Ok(()) }
+    fn admits(&self, admitted: &Admitted) -> Result<(), Ending> {
+        let revoked = Ending::with(ReasonCode::NOT_AUTHORIZED, "the credential is no longer valid");
+        if self.revoked.contains(&*admitted.jti) { Err(revoked) } else { Ok(()) }
     }
 
     fn settings(&self, broker: BrokerId) -> Option<Arc<Settings>> {

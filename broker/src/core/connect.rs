@@ -222,8 +222,8 @@ impl Core {
         let more = for_session + more_for_will(&self.clients, admitted, will_bytes);
         // The token may have been revoked since it was checked (P2). The reason code from `admits` is for DISCONNECT
         // and not always valid in CONNACK, so it is not used here.
-        let refusal = if view.admits(admitted).is_err() {
-            Some(Ending::with(ReasonCode::NOT_AUTHORIZED, "the credential is no longer valid"))
+        let refusal = if let Err(withdrawn) = view.admits(admitted) {
+            Some(Ending::with(ReasonCode::NOT_AUTHORIZED, withdrawn.what))
         } else if self.is_cut_off && !view.serves_cut_off(admitted.broker) {
             Some(CUT_OFF)
         } else if !self.tenants.may_keep(admitted.broker, more) {

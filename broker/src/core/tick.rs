@@ -93,14 +93,8 @@ impl Core {
     pub(super) fn on_recheck(&mut self, broker: Option<BrokerId>, view: &dyn View, out: &mut Vec<Effect>) {
         let of = |it: BrokerId| broker.is_none_or(|broker| broker == it);
         let clients = self.clients.admitted().filter(|(_, it)| of(it.broker));
-        let withdrawn: Vec<(ConnKey, Ending)> = clients
-            .filter_map(|(key, admitted)| {
-                Some((
-                    key,
-                    Ending::with(view.admits(admitted).err()?, "the credential or its broker is no longer valid"),
-                ))
-            })
-            .collect();
+        let withdrawn: Vec<(ConnKey, Ending)> =
+            clients.filter_map(|(key, admitted)| Some((key, view.admits(admitted).err()?))).collect();
         self.end_all(withdrawn, out);
     }
 

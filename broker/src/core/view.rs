@@ -55,7 +55,7 @@ pub trait View {
     /// if there are no others.
     fn elsewhere(&self, transport: Transport) -> Option<String>;
     /// Checks that an admitted client may stay. Its broker must exist, and its principal must still be valid.
-    fn admits(&self, admitted: &Admitted) -> Result<(), ReasonCode>;
+    fn admits(&self, admitted: &Admitted) -> Result<(), Ending>;
     /// The settings of a broker; `None` if it does not exist.
     fn settings(&self, broker: BrokerId) -> Option<Arc<Settings>>;
     /// Whether the cluster withholds the reason codes of transient conditions from clients that may give up after them.

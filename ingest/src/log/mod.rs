@@ -38,6 +38,7 @@ use rookery_proto::ingest::{CopyRequest, Progress, SegmentName};
 pub use self::backlog::has_frames;
 use self::files::{Files, Found};
 pub use self::one::{Log, Refused, Request};
+pub use self::quotas::Memory;
 use self::quotas::Quotas;
 use crate::store::Store;
 
@@ -76,8 +77,8 @@ pub struct Parts {
     pub folder: PathBuf,
     /// Bytes that one log may have before it is full.
     pub backlog_bytes: u64,
-    /// Most memory for bodies of requests, and as much for objects that are uploaded, bytes.
-    pub transfer_bytes: u64,
+    /// The memory of all logs.
+    pub memory: Memory,
     /// The disk.
     pub disk: SharedDisk,
     /// The clock.
@@ -112,7 +113,7 @@ impl Logs {
     /// Goes on delivering what earlier runs have left on the disk. Blocks while it reads their open segments.
     pub fn start(parts: Parts) -> Self {
         let files = Files::new(parts.disk.clone(), parts.folder.clone());
-        let quotas = Quotas::new(parts.backlog_bytes, parts.transfer_bytes);
+        let quotas = Quotas::new(parts.backlog_bytes, parts.memory);
         let shared = Arc::new(Shared { parts, files, quotas, await_room: Mutex::default(), is_emptying: false.into() });
         let (mut all, mut unread) = (BTreeMap::new(), Vec::new());
         let resume = |(id, found): (IngestId, Found)| match Log::resume(&shared, id, found.clone()) {

@@ -2,11 +2,14 @@
 //! turns, the memory nor the disk of another.
 
 use rookery_base::quota::{Holder, Limits, Permit, Quota};
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+use crate::render::{MAX_DEAD_BYTES, MAX_ROWS_BYTES, MAX_SEGMENT_BYTES};
 
 /// Segments that are converted at a time.
 const CONVERSIONS: Limits = Limits { node: 3, namespace: 1, ..Limits::NONE };
-/// Each concurrent conversion of a segment needs this many bytes of the node's memory for transfers.
-const BYTES_FOR_CONVERSION: u64 = 128 << 20;
+/// A conversion takes up to so many times the size of its segment: for the segment, its columns and two outputs.
+const SEGMENT_COPIES: u64 = 4;
 /// Bytes of the objects that are being uploaded. The last conversion of a namespace may exceed it.
 const OBJECT_BYTES: Limits = Limits { node: 512 << 20, account: 384 << 20, namespace: 96 << 20, ..Limits::NONE };
 /// Rebuilds of views at a time. Each holds one large compressed segment, or a few small ones.
@@ -22,8 +25,33 @@ const FULL_BACKLOGS: u64 = 8;
 /// The same when nothing may be written any more.
 const OVERFULL_BACKLOGS: u64 = 10;
 
+/// The memory that all logs of a node may take, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Memory {
+    /// For the bodies of requests.
+    pub bodies: u64,
+    /// For segments while they are converted.
+    pub conversions: u64,
+    /// For objects while they are uploaded.
+    pub objects: u64,
+}
+
+/// What a conversion makes of a segment with so many bytes.
+#[derive(Clone, Copy, Debug)]
+pub enum Conversion {
+    /// The compressed segment, and the Parquet file with all records.
+    Whole(u64),
+    /// The files of one view.
+    View(u64),
+}
+
 pub struct Quotas {
     pub conversions: Quota,
+    /// KiB. It serves in order, so small conversions cannot starve a large one.
+    conversion_memory: Semaphore,
+    conversion_kib: u32,
+    /// A segment is sealed at this size, so that its conversion fits.
+    pub largest_segment: u64,
     pub rebuilds: Quota,
     pub object_bytes: Quota,
     /// The objects of one conversion count for at most this. With more, they could take what is left for other
@@ -41,21 +69,37 @@ pub struct Quotas {
 pub struct DiskBytes([Permit; 2]);
 
 impl Quotas {
-    /// One log may have `backlog_bytes`. Bodies may take `transfer_bytes` of memory, and so may objects.
-    pub fn new(backlog_bytes: u64, transfer_bytes: u64) -> Self {
+    /// One log may have `backlog_bytes`.
+    pub fn new(backlog_bytes: u64, memory: Memory) -> Self {
+        // A semaphore has fewer than 2^29 permits on a platform with 32 bits.
+        let conversion_kib = (memory.conversions >> 10).min(1 << 28) as u32;
         let disk =
             |backlogs: u64| Quota::new(Limits { account: backlogs.saturating_mul(backlog_bytes), ..Limits::NONE });
         Self {
-            conversions: Quota::new(CONVERSIONS.at_most((transfer_bytes / BYTES_FOR_CONVERSION).max(1))),
-            rebuilds: Quota::new(REBUILDS.at_most((transfer_bytes / BYTES_FOR_CONVERSION).max(1))),
-            object_bytes: Quota::new(OBJECT_BYTES.at_most(transfer_bytes)),
-            largest_objects: OBJECT_BYTES.namespace.min(transfer_bytes / 2),
+            conversions: Quota::new(CONVERSIONS),
+            conversion_memory: Semaphore::new(conversion_kib as usize),
+            conversion_kib,
+            largest_segment: memory.conversions / SEGMENT_COPIES,
+            rebuilds: Quota::new(REBUILDS.at_most((memory.conversions / MAX_SEGMENT_BYTES).max(1))),
+            object_bytes: Quota::new(OBJECT_BYTES.at_most(memory.objects)),
+            largest_objects: OBJECT_BYTES.namespace.min(memory.objects / 2),
             requests: Quota::new(REQUESTS),
             trials: Quota::new(TRIALS),
-            body_bytes: Quota::new(BODY_BYTES.at_most(transfer_bytes)),
+            body_bytes: Quota::new(BODY_BYTES.at_most(memory.bodies)),
             full: disk(FULL_BACKLOGS),
             overfull: disk(OVERFULL_BACKLOGS),
         }
+    }
+
+    /// Waits for the most memory that `conversion` may need. If that exceeds all of it, the conversion runs alone.
+    pub async fn memory_for(&self, conversion: Conversion) -> Option<SemaphorePermit<'_>> {
+        let bytes = match conversion {
+            Conversion::Whole(segment) => SEGMENT_COPIES * segment,
+            Conversion::View(segment) => segment + (MAX_ROWS_BYTES + MAX_DEAD_BYTES) as u64,
+        };
+        let kib = bytes.div_ceil(1024).min(self.conversion_kib.into()) as u32;
+        // The semaphore is never closed.
+        self.conversion_memory.acquire_many(kib).await.ok()
     }
 
     /// For a new log of `namespace`: none yet.
@@ -85,5 +129,25 @@ impl DiskBytes {
         let is_less = bytes < self.0[0].amount();
         self.0.iter_mut().for_each(|permit| permit.set(bytes));
         is_less
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[test]
+    fn conversions_share_their_memory_and_one_that_needs_more_runs_alone() {
+        let quotas = Quotas::new(0, Memory { bodies: 0, conversions: 12 << 20, objects: 0 });
+        let begin = |conversion| quotas.memory_for(conversion).now_or_never();
+        let small = [1 << 20, 2 << 20].map(|bytes| begin(Conversion::Whole(bytes)).unwrap());
+        assert!(begin(Conversion::Whole(1)).is_none());
+        drop(small);
+        let view = begin(Conversion::View(1)).unwrap();
+        assert!(begin(Conversion::Whole(1)).is_none());
+        drop(view);
+        assert!(begin(Conversion::Whole(MAX_SEGMENT_BYTES)).is_some());
     }
 }

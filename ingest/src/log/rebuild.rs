@@ -12,6 +12,7 @@ use rookery_proto::ingest::Rebuild;
 
 use super::Log;
 use super::delivery::{BACKOFF, PANICKED, blocking, make_objects, put_all, request};
+use super::quotas::Conversion;
 use crate::render::{KeyParts, MAX_SEGMENT_BYTES, Marker, Object};
 use crate::store::{Listing, Store};
 use crate::view::View;
@@ -223,7 +224,7 @@ impl Job {
             Some(_) => (MAX_SEGMENT_BYTES, Some(self.large.lock().await)),
         };
         let compressed = request(log, store.get(place.frames(), most)).await?;
-        let converted = make_objects(log, move |log| {
+        let converted = make_objects(log, Conversion::View(MAX_SEGMENT_BYTES), move |log| {
             let Some(segment) = compressed.and_then(|it| delivered.read_segment(&it)) else {
                 tracing::warn!(key = %place.frames(), "a delivered segment is missing or damaged; its view is not rebuilt");
                 return Ok((None, Vec::new()));

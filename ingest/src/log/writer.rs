@@ -110,7 +110,7 @@ impl Writer<'_> {
 
     fn is_due(&self, settings: &IngestSettings) -> bool {
         self.open.as_ref().is_some_and(|open| {
-            open.bytes >= settings.seal_bytes.min(self.parts.backlog_bytes)
+            open.bytes >= settings.seal_bytes.min(self.parts.backlog_bytes).min(self.log.shared.quotas.largest_segment)
                 || self.parts.clock.now().since(open.since) >= Duration::from_millis(settings.seal_age_ms)
                 || open.holder.is_some() != settings.replicated
                 || self.entries.is_empty() && self.log.shared.is_emptying()

@@ -90,6 +90,17 @@ fn a_node_with_little_memory_holds_fewer_bodies_and_still_delivers() {
 }
 
 #[test]
+fn a_segment_is_sealed_while_its_conversion_still_fits_into_memory() {
+    let world = World::new(|settings| (settings.seal_bytes, settings.seal_age_ms) = (64 << 20, 3_600_000));
+    let run = world.start_within(1, &MemDisk::new(1), 4096);
+    let record = "x".repeat(1024);
+    assert_eq!(run.post(&record), Ok(()));
+    until(|| world.keys().iter().any(|key| key.contains("/commits/")));
+    run.stop();
+    assert_eq!(world.delivered(), [record]);
+}
+
+#[test]
 fn while_the_disk_hangs_nothing_is_acknowledged_and_memory_is_bounded() {
     let world = World::new(|_| {});
     let (run, hangs) = (world.start(1, &MemDisk::new(1)), world.disk_works.lock());

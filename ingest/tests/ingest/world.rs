@@ -13,7 +13,7 @@ use rookery_base::disk::MemDisk;
 use rookery_base::ids::{AccountId, BrokerId, Incarnation, IncarnationNumber, IngestId, NamespaceId, NodeId};
 use rookery_base::quota::Holder;
 use rookery_base::rng::SystemRng;
-use rookery_ingest::log::{Log, Logs, Node, Parts, Refused};
+use rookery_ingest::log::{Log, Logs, Memory, Node, Parts, Refused};
 use rookery_ingest::record::Segment;
 use rookery_ingest::render::Object;
 use rookery_ingest::store::{Folder, Listing, Store};
@@ -109,7 +109,7 @@ impl World {
     }
 
     /// A node with so many bytes for each kind of transfer.
-    pub fn start_within(&self, node: u64, disk: &MemDisk, transfer_bytes: u64) -> Run {
+    pub fn start_within(&self, node: u64, disk: &MemDisk, bytes: u64) -> Run {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("starts");
         self.facts.lock().incarnations += 1;
@@ -120,7 +120,7 @@ impl World {
             region: "r".into(),
             folder: FOLDER.into(),
             backlog_bytes: 4096,
-            transfer_bytes,
+            memory: Memory { bodies: bytes, conversions: bytes, objects: bytes },
             disk: Arc::new(disk.clone()),
             clock: Arc::new(SystemClock),
             rng: Arc::new(SystemRng),

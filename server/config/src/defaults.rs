@@ -306,12 +306,11 @@ pub const FIELDS: &[Field] = &[
     },
     Field {
         key: "limits.transfer_mib",
-        kind: Kind::Integer { min: 64, max: 512, unit: "MiB" },
-        default: "512",
-        doc: "Maximum memory for each of four kinds of transfers: bodies that ingests receive, objects that they \
-              upload, bodies of push subscriptions, and responses of webhooks and event handlers. The last two never \
-              take more than 128 MiB. Ingests convert one segment at a time for each 128 MiB, and at least one. \
-              The default is at most a sixteenth of `limits.memory_mib`.",
+        kind: Kind::Integer { min: 64, max: 2048, unit: "MiB" },
+        default: "2048",
+        doc: "Memory for the requests, conversions and uploads of ingests, bodies of push subscriptions, and responses of \
+              webhooks and event handlers, all together. Each of these five gets a fixed part. Ingests seal a segment at \
+              about a twentieth of this, even if their seal size is larger. The default is an eighth of `limits.memory_mib`, within the range.",
     },
     Field {
         key: "limits.admission_delay_ms",

@@ -18,13 +18,32 @@ const FROM_MEMORY: [&str; 7] = [
     "limits.transfer_mib",
 ];
 /// The memory besides that for transfers has so many parts. The parts that no limit gets are for the program and its caches.
-const PARTS: usize = 60;
+const PARTS: usize = 64;
 /// What an idle connection over TCP takes, bytes.
 const CONNECTION_BYTES: usize = 3 << 10;
 /// The least budget, bytes.
 const LEAST_BYTES: usize = 16 << 20;
-/// The least for transfers, bytes. With it, two tenants can each get the largest answer of a hook.
+/// The least for transfers, bytes. With it, an ingest can take the largest request.
 const LEAST_TRANSFER_BYTES: usize = 64 << 20;
+/// The most that the largest answer of a hook and the largest push body take together, bytes.
+const OVERSIZED_BYTES: usize = 128 << 20;
+/// The most for the queues of credential checks, bytes.
+const CHECK_BYTES: usize = 320 << 20;
+
+/// The parts of `limits.transfer_mib`, in bytes. They are fixed, so that no kind of transfer waits for another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TransferLimits {
+    /// Bodies that ingests receive.
+    pub ingest_bodies: u64,
+    /// Segments that ingests convert, with their output.
+    pub conversions: u64,
+    /// Objects that ingests upload.
+    pub uploads: u64,
+    /// Bodies of push subscriptions.
+    pub push_bodies: u64,
+    /// Answers of hooks and event handlers.
+    pub answers: u64,
+}
 
 /// Limits of the whole node, which depend on the size of the machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,6 +64,8 @@ pub struct LimitsConfig {
     pub recent: usize,
     /// `limits.unauthenticated_mib`, in bytes.
     pub unauthenticated: usize,
+    /// Bytes of the credentials that wait for their checks. These may outlast their connections.
+    pub checks: usize,
     /// `limits.retained_mib`, in bytes.
     pub retained: usize,
     /// `limits.transfer_mib`, in bytes.
@@ -77,6 +98,7 @@ impl LimitsConfig {
             sessions: if follows_clients { clients.saturating_mul(2) } else { bytes("limits.session_mib")? },
             recent: RECENT_MESSAGE_BYTES,
             unauthenticated: bytes("limits.unauthenticated_mib")?,
+            checks: CHECK_BYTES,
             retained: bytes("limits.retained_mib")?,
             transfers: bytes("limits.transfer_mib")?,
             unset: FROM_MEMORY.map(|key| values.is_default(key)),
@@ -86,15 +108,16 @@ impl LimitsConfig {
     /// For a process that may take `memory` bytes. Lowers the limits that nobody has set.
     #[must_use]
     pub fn within(mut self, memory: usize) -> Self {
-        let transfers = (memory / 16).max(LEAST_TRANSFER_BYTES);
+        let transfers = (memory / 8).max(LEAST_TRANSFER_BYTES);
         let part = memory.saturating_sub(transfers) / PARTS;
         let parts = |count: usize| (count * part).max(LEAST_BYTES);
         self.recent = self.recent.min(parts(4) / 2);
+        self.checks = self.checks.min(2 * part).max(LEAST_BYTES / 4);
         let limits = [
             (&mut self.connections, parts(12) / CONNECTION_BYTES),
             (&mut self.buffers, parts(8)),
             (&mut self.clients, parts(8)),
-            (&mut self.sessions, parts(14)),
+            (&mut self.sessions, parts(16)),
             (&mut self.unauthenticated, parts(2)),
             (&mut self.retained, parts(6)),
             (&mut self.transfers, transfers),
@@ -107,15 +130,31 @@ impl LimitsConfig {
         self
     }
 
+    /// Divides `limits.transfer_mib`. The remainder is for one answer and one push body that are too large for their parts.
+    pub fn transfer_parts(&self) -> TransferLimits {
+        let oversized = OVERSIZED_BYTES.min(self.transfers / 16 * 5);
+        let unit = (self.transfers - oversized) as u64 / 11;
+        TransferLimits {
+            ingest_bodies: 2 * unit,
+            conversions: 3 * unit,
+            uploads: 2 * unit,
+            push_bodies: 2 * unit,
+            answers: 2 * unit,
+        }
+    }
+
     /// The sum of all limits, in bytes.
     pub fn total(&self) -> usize {
         let budgets = [self.buffers, self.clients, self.sessions, self.unauthenticated, self.retained, self.transfers];
-        budgets.into_iter().fold(self.connections * CONNECTION_BYTES + 2 * self.recent, usize::saturating_add)
+        budgets
+            .into_iter()
+            .fold(self.connections * CONNECTION_BYTES + 2 * self.recent + self.checks, usize::saturating_add)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::TransferLimits;
     use crate::{Config, Flags};
 
     const MIB: usize = 1 << 20;
@@ -128,8 +167,8 @@ mod tests {
             let bytes = [limits.buffers, limits.clients, limits.unauthenticated, limits.retained, limits.transfers];
             (limits.connections, bytes.map(|bytes| bytes / MIB))
         };
-        assert_eq!(within(&[], 1024 * MIB), (65_536, [128, 128, 32, 96, 64]));
-        assert_eq!(within(&[], usize::MAX), (100_000, [2048, 4096, 256, 2048, 512]));
+        assert_eq!(within(&[], 1024 * MIB), (57_344, [112, 112, 28, 84, 128]));
+        assert_eq!(within(&[], usize::MAX), (100_000, [2048, 4096, 256, 2048, 2048]));
         assert_eq!(within(&[("ROOKERY_LIMITS_BUFFER_MIB", "2048")], 64 * MIB), (5461, [2048, 16, 16, 16, 64]));
     }
 
@@ -138,6 +177,20 @@ mod tests {
         let defaults = Config::load(None, [], &Flags::default()).unwrap().limits;
         for memory in (256..100_000).step_by(64).map(|mib| mib * MIB) {
             assert!(defaults.within(memory).total() < memory, "{} MiB", memory / MIB);
+        }
+    }
+
+    #[test]
+    fn the_kinds_of_transfers_add_up_to_their_limit_with_usual_packets() {
+        let defaults = Config::load(None, [], &Flags::default()).unwrap().limits;
+        for memory in (256..100_000).step_by(64).map(|mib| mib * MIB) {
+            let limits = defaults.within(memory);
+            let TransferLimits { ingest_bodies, conversions, uploads, push_bodies, answers } = limits.transfer_parts();
+            // The largest answer has 16 MiB, and the largest push body 6. Up to a quarter of a part counts there.
+            let oversized = (16_u64 << 20).saturating_sub(answers / 4) + (6_u64 << 20).saturating_sub(push_bodies / 4);
+            let sum = ingest_bodies + conversions + uploads + push_bodies + answers + oversized;
+            assert!(sum <= limits.transfers as u64, "{} MiB", memory / MIB);
+            assert!(ingest_bodies / 2 >= 4 << 20, "a lone ingest takes the largest request");
         }
     }
 

@@ -14,7 +14,7 @@ use rookery_base::threads::Threads;
 use rookery_broker::core::{IngestBatch, Logged};
 use rookery_broker::{Mail, Mailbox};
 use rookery_ingest::frame::Frames;
-use rookery_ingest::log::{Log, Logs, Parts, rebuild};
+use rookery_ingest::log::{Log, Logs, Memory, Parts, rebuild};
 use rookery_ingest::status::FIGURES;
 use rookery_metadata::Ingest;
 use rookery_proto::ingest::{Progress, RebuildOrder};
@@ -59,13 +59,14 @@ impl IngestFeature {
     pub async fn start(&self, tasks: &mut JoinSet<()>, incarnation: Incarnation) -> Result<(), String> {
         let Context { config, clock, rng, metadata, .. } = &*self.context;
         let (threads, mut views) = (Threads::on_demand("ingests", 1), metadata.watch());
+        let limits = config.limits.transfer_parts();
         let parts = Parts {
             node: Arc::new(Surroundings::new(&self.context)),
             incarnation,
             region: config.ingest.region.clone(),
             folder: config.node.data_dir.join("ingest"),
             backlog_bytes: config.ingest.backlog_bytes,
-            transfer_bytes: config.limits.transfers as u64,
+            memory: Memory { bodies: limits.ingest_bodies, conversions: limits.conversions, objects: limits.uploads },
             disk: Arc::new(SystemDisk),
             clock: clock.clone(),
             rng: rng.clone(),

@@ -4,11 +4,10 @@ use std::sync::Arc;
 
 use rookery_base::clock::Moment;
 use rookery_base::ids::BrokerId;
-use rookery_base::quota::Quota;
 use rookery_base::threads::Threads;
 use rookery_edge::admission::settings_of;
 use rookery_edge::local::Local;
-use rookery_edge::outbound::Notifier;
+use rookery_edge::outbound::{BodyBudget, Notifier};
 use rookery_metadata::State;
 use rookery_query::status::{PushProgress, SeenPush};
 use rookery_telemetry::Page;
@@ -47,7 +46,7 @@ impl PushFeature {
             clock: clock.clone(),
             domain: config.node.domain.clone(),
             notifier: Notifier::start(&config.outbound)?,
-            bodies: Quota::new(BODY_BYTES.at_most(config.limits.transfers as u64)),
+            bodies: BodyBudget::new(BODY_BYTES.at_most(config.limits.transfer_parts().push_bodies)),
             stats: self.stats.clone(),
         };
         let threads = Threads::on_demand("pushes", THREADS);

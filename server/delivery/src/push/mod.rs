@@ -23,12 +23,11 @@ use std::sync::Arc;
 
 use rookery_base::clock::SharedClock;
 use rookery_base::ids::NodeId;
-use rookery_base::quota::Quota;
 use rookery_base::threads::LazyHandle;
 use rookery_broker::core::Settings;
 use rookery_edge::auth::Sealer;
 use rookery_edge::local::Local;
-use rookery_edge::outbound::Notifier;
+use rookery_edge::outbound::{BodyBudget, Notifier};
 use rookery_metadata::{Broker, State};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -54,7 +53,7 @@ pub struct Parts {
     /// Sends the requests.
     pub notifier: Notifier,
     /// Bounds the bodies of the requests.
-    pub bodies: Quota,
+    pub bodies: BodyBudget,
     /// Shows how the subscriptions go.
     pub stats: Arc<PushStats>,
 }

@@ -1,10 +1,11 @@
 //! Sends one batch of a push subscription: to its URL, or to its dead-letter topic.
 
-use rookery_base::quota::{Holder, Limits, Permit};
+use rookery_base::quota::{Holder, Limits};
 use rookery_broker::core::Admitted;
 use rookery_broker::mqtt::codec::{Publish, QoS, ReasonCode};
 use rookery_edge::auth::{signing_key, unseal_headers};
 use rookery_edge::local::Published;
+use rookery_edge::outbound::BodyMemory;
 use rookery_metadata::{Broker, Push, State};
 
 use super::Parts;
@@ -22,8 +23,6 @@ const ANSWER_BYTES: usize = 1 << 20;
 pub(super) const SMALL_BODY_BYTES: usize = 128 << 10;
 /// Bytes of larger bodies in memory. Further requests wait. Within a namespace, the oldest is sent first.
 pub const BODY_BYTES: Limits = Limits { node: 128 << 20, account: 64 << 20, ..Limits::NONE };
-/// No body counts for more, so that each can be sent while the URLs of another namespace hang.
-const LARGEST_BODY_BYTES: u64 = BODY_BYTES.account / 4;
 
 /// How the sending of a batch ended.
 #[derive(Debug, PartialEq, Eq)]
@@ -68,14 +67,15 @@ pub async fn to_url(parts: &Parts, state: &State, push: &Push, messages: &[Taken
 }
 
 /// `None` if the request must not begin any more. The wait may be long, and no request begins after `push pause`.
-async fn wait_for_memory(parts: &Parts, push: &Push, holder: Holder, bytes: usize) -> Option<Permit> {
+async fn wait_for_memory(parts: &Parts, push: &Push, holder: Holder, bytes: usize) -> Option<BodyMemory> {
     let mut views = parts.state.clone();
     let is_same = |state: &State| state.push(push.broker, push.id).is_some_and(|it| it.modified_on == push.modified_on);
     let take = async {
-        match counted(bytes) {
-            0 => parts.bodies.permit(holder),
-            bytes => parts.bodies.take(holder, bytes).await,
+        let mut memory = parts.bodies.memory(holder);
+        if let bytes @ 1.. = counted(bytes) {
+            memory.reserve(bytes, bytes).await;
         }
+        memory
     };
     let memory = tokio::select! {
         biased;
@@ -87,7 +87,7 @@ async fn wait_for_memory(parts: &Parts, push: &Push, holder: Holder, bytes: usiz
 
 /// What a body counts for in [`BODY_BYTES`].
 fn counted(bytes: usize) -> u64 {
-    if bytes <= SMALL_BODY_BYTES { 0 } else { LARGEST_BODY_BYTES.min(bytes as u64) }
+    if bytes <= SMALL_BODY_BYTES { 0 } else { bytes as u64 }
 }
 
 async fn request(
@@ -96,12 +96,12 @@ async fn request(
     host: &str,
     push: &Push,
     messages: &[Taken],
-    mut memory: Permit,
+    mut memory: BodyMemory,
 ) -> Result<u16, (Outcome, String)> {
     let key = broker.active_key().and_then(|key| signing_key(&parts.sealer, key).ok()).ok_or_else(no_key)?;
     let mut body = encode::body(host, push.name.as_str(), messages);
     body.shrink_to_fit();
-    memory.set(counted(body.len()));
+    memory.shrink_to(counted(body.len()));
     let headers = unseal_headers(broker.id, push.target.headers.as_ref(), &parts.sealer).map_err(|_| no_key())?;
     let request = signed::request(&key, parts.clock.wall(), &push.target.url, headers, body, ANSWER_BYTES);
     parts.notifier.notify(request).await.map_err(|error| (Outcome::of(&error), error.to_string()))

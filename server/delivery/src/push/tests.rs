@@ -5,14 +5,14 @@ use std::pin::pin;
 use futures_util::FutureExt as _;
 use rookery_base::clock::{SystemClock, UnixMillis};
 use rookery_base::ids::{AccountId, BrokerId, LogIndex, NamespaceId, PushId, RequestId};
-use rookery_base::quota::{Holder, Permit};
+use rookery_base::quota::Holder;
 use rookery_base::rng::SystemRng;
 use rookery_base::topics::validate_filter;
 use rookery_broker::mqtt::codec::{Publish, QoS, ReasonCode};
 use rookery_broker::mqtt::session::allow;
 use rookery_edge::auth::generate_key;
 use rookery_edge::local::testing::Fake;
-use rookery_edge::outbound::testing;
+use rookery_edge::outbound::{BodyMemory, testing};
 use rookery_metadata::{
     BrokerSettings, Command, CommandBody, Level, Name, Outcome, Push, PushChange, PushPatch, PushTarget, apply,
 };
@@ -87,7 +87,7 @@ impl World {
             clock: Arc::new(SystemClock),
             domain: "example.com".into(),
             notifier: testing::notifier(),
-            bodies: Quota::new(send::BODY_BYTES),
+            bodies: BodyBudget::new(send::BODY_BYTES),
             stats: Arc::default(),
         };
         let push = state.push(BROKER, PushId(1)).unwrap().clone();
@@ -162,8 +162,13 @@ fn the_filter_is_allowed_after_the_limits_of_the_broker_were_lowered() {
     assert!(by.settings.wildcard_available && by.settings.exempt);
 }
 
-fn all_memory_of(world: &World, namespace: Holder) -> Vec<Permit> {
-    std::iter::from_fn(|| world.parts.bodies.try_take(namespace, SMALL_BODY_BYTES as u64).ok()).collect()
+fn all_memory_of(world: &World, namespace: Holder) -> Vec<BodyMemory> {
+    std::iter::from_fn(|| memory_of(world, namespace, SMALL_BODY_BYTES as u64)).collect()
+}
+
+fn memory_of(world: &World, namespace: Holder, bytes: u64) -> Option<BodyMemory> {
+    let mut memory = world.parts.bodies.memory(namespace);
+    memory.reserve(bytes, bytes).now_or_never().map(|()| memory)
 }
 
 #[tokio::test]
@@ -175,11 +180,11 @@ async fn a_large_body_waits_for_room_and_a_small_one_overtakes_it() {
     assert_eq!((&mut large).now_or_never(), None);
     assert_eq!(world.send(100).await, Sent::Delivered(1));
     drop(all);
-    assert!(world.parts.bodies.held(&Holder::NODE) > 0, "the large body has room");
+    assert!(world.parts.bodies.held() > 0, "the large body has room");
     assert_eq!(large.await, Sent::Delivered(1));
-    assert_eq!(world.parts.bodies.held(&Holder::NODE), 0);
+    assert_eq!(world.parts.bodies.held(), 0);
     let _hanging = all_memory_of(&world, Holder::namespace(ACCOUNT, NamespaceId(99)));
-    assert!(world.parts.bodies.has_room(&world.views.borrow().namespace_holder(BROKER), 8 << 20));
+    assert!(memory_of(&world, world.views.borrow().namespace_holder(BROKER), 8 << 20).is_some());
 }
 
 #[tokio::test]

@@ -67,13 +67,11 @@ pub(super) fn kib_of(request: &AuthRequest) -> u64 {
     1 + bytes as u64 / 1024
 }
 
-impl Default for Checks {
-    fn default() -> Self {
-        Self { queue: Mutex::default(), permits: Quota::new(QUEUE_KIB) }
-    }
-}
-
 impl Checks {
+    pub(super) fn new(queue_kib: u64) -> Self {
+        Self { queue: Mutex::default(), permits: Quota::new(QUEUE_KIB.at_most(queue_kib)) }
+    }
+
     /// A new token has come. Returns whether its worker may check it at once.
     pub(super) fn comes_alone(&self, now: Moment) -> bool {
         let mut queue = self.queue.lock();
@@ -216,7 +214,7 @@ pub(super) mod tests {
 
     #[test]
     fn r18_workers_check_only_tokens_that_come_alone() {
-        let checks = Checks::default();
+        let checks = Checks::new(u64::MAX);
         let alone =
             [0, 400, 800, 1200, 1700, 3000].map(|micros| checks.comes_alone(Moment(Duration::from_micros(micros))));
         assert_eq!(alone, [true, false, false, false, true, true]);
@@ -224,10 +222,16 @@ pub(super) mod tests {
 
     #[test]
     fn the_queue_has_room_for_a_storm_but_not_for_many_large_requests() {
-        let checks = Checks::default();
+        let checks = Checks::new(u64::MAX);
         let fit =
             |request: AuthRequest| std::iter::from_fn(|| checks.room(NO_BROKER, &request)).collect::<Vec<_>>().len();
         assert_eq!((fit(request(400)), fit(request(65_535))), (65_536, 1024));
+    }
+
+    #[test]
+    fn a_small_node_has_a_shorter_queue() {
+        let checks = Checks::new(1000);
+        assert_eq!(Vec::from_iter(std::iter::from_fn(|| checks.room(NO_BROKER, &request(400)))).len(), 500);
     }
 
     fn push(checks: &Checks, holder: Holder, index: u32) -> bool {
@@ -243,7 +247,7 @@ pub(super) mod tests {
 
     #[test]
     fn checks_come_in_turn_and_start_tasks_as_needed() {
-        let checks = Checks::default();
+        let checks = Checks::new(u64::MAX);
         let tasks: Vec<u32> = (0..80).filter(|n| push(&checks, NO_BROKER, *n)).collect();
         assert_eq!(tasks, [0, 16], "a second task starts when more checks wait than the first takes at a time");
         assert!(taken(&checks).eq(0..80) && checks.ends_task());
@@ -256,7 +260,7 @@ pub(super) mod tests {
 
     #[test]
     fn r19_a_tenant_with_a_full_queue_leaves_room_and_time_for_others() {
-        let checks = Checks::default();
+        let checks = Checks::new(u64::MAX);
         (0..100).for_each(|n| _ = push(&checks, NO_BROKER, n));
         let _rest = checks.permits.try_take(NO_BROKER, QUEUE_KIB.broker - 100).unwrap();
         assert!(checks.room(NO_BROKER, &request(0)).is_none());

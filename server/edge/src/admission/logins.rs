@@ -30,9 +30,10 @@ pub struct Logins {
 }
 
 impl Logins {
-    pub fn new(outbound: Arc<Outbound>, metadata: Metadata, clock: SharedClock) -> Self {
+    /// The waiting credentials take at most `queue_kib`.
+    pub fn new(outbound: Arc<Outbound>, metadata: Metadata, clock: SharedClock, queue_kib: u64) -> Self {
         let key_sets = Arc::new(KeySets::new(outbound, metadata, clock));
-        Self { key_sets, memory: LoginMemory::default(), quotas: LoginQuotas::default() }
+        Self { key_sets, memory: LoginMemory::default(), quotas: LoginQuotas::new(queue_kib) }
     }
 }
 

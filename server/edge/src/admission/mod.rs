@@ -24,8 +24,8 @@ use self::catch_up::CatchUp;
 use self::checks::Checks;
 pub use self::host_name::{NameOf, broker_of_name};
 use self::logins::Logins;
-pub use self::rules::still_admits;
 use self::rules::{admit_certified, admit_key, admit_verified, certificate_decides};
+pub use self::rules::{ending_for, still_admits};
 pub use self::settings::{retained_bounds, settings_of};
 use self::users::Passwords;
 use crate::auth::{Denied, Sealer, Verified, Verifier, is_ingest_key};
@@ -53,7 +53,8 @@ pub struct Admission {
 }
 
 impl Admission {
-    /// To be called on the control plane. The host names of brokers end with `domain`.
+    /// To be called on the control plane. The host names of brokers end with `domain`. The credentials that wait for
+    /// their checks take at most `queue_bytes`.
     pub fn new(
         metadata: Metadata,
         clock: SharedClock,
@@ -61,12 +62,15 @@ impl Admission {
         outbound: Arc<Outbound>,
         sealer: Sealer,
         handshakes: Handle,
+        queue_bytes: usize,
     ) -> Self {
+        // Each queue has its own part, so that slow hashes or a hanging server keep no token out.
+        let fifth_kib = queue_bytes as u64 / 1024 / 5;
         Self {
             verifier: Verifier::new(),
-            logins: Logins::new(outbound.clone(), metadata.clone(), clock.clone()),
-            passwords: Passwords::new(clock.clone()),
-            checks: Checks::default(),
+            logins: Logins::new(outbound.clone(), metadata.clone(), clock.clone(), fifth_kib),
+            passwords: Passwords::new(clock.clone(), 2 * fifth_kib),
+            checks: Checks::new(2 * fifth_kib),
             catch_up: CatchUp::new(metadata.clone(), clock.clone()),
             refusals: Refusals::default(),
             control: Handle::current(),

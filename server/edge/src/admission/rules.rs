@@ -8,6 +8,8 @@ use rookery_base::limits::USUAL_PACKET_BYTES;
 use rookery_base::rng::SystemRng;
 use rookery_base::topics::{Acl, Variables};
 use rookery_broker::core::{Admitted, AuthRequest, Certificate, Principal, Settings, UserNameRule};
+use rookery_broker::mqtt::codec::ReasonCode;
+use rookery_broker::mqtt::session::Ending;
 use rookery_metadata::{AuthType, State, is_push_client_id};
 use rookery_shard::worker_api::Ownership;
 
@@ -201,4 +203,32 @@ pub fn still_admits(state: &State, admitted: &Admitted, now: UnixMillis) -> Resu
     }
     let client = admitted.subject.as_ref().unwrap_or(&admitted.client);
     still_valid(state, broker, client, &admitted.jti, &admitted.principal, admitted.expires, now)
+}
+
+/// What a client and the log are told when [`still_admits`] fails.
+pub fn ending_for(denied: &Denied, principal: &Principal) -> Ending {
+    let what = match (denied, principal) {
+        (Denied::NoBroker, _) => return Ending::with(ReasonCode::ADMINISTRATIVE_ACTION, "the broker was deleted"),
+        (Denied::UnknownKey, Principal::User(_)) => {
+            "the user's permissions or password have changed, or the user was deleted"
+        }
+        (Denied::UnknownKey, Principal::Anonymous(_)) => "the permissions of anonymous clients have changed",
+        (Denied::UnknownKey, Principal::Login { .. }) => {
+            "the rules or keys of the broker's external authentication have changed"
+        }
+        _ => "the credential is no longer valid",
+    };
+    Ending::with(ReasonCode::NOT_AUTHORIZED, what)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn changed_permissions_are_not_reported_as_an_invalid_credential() {
+        let user = Principal::User(1);
+        assert!(ending_for(&Denied::UnknownKey, &user).what.contains("permissions"));
+        assert_eq!(ending_for(&Denied::Revoked, &user).what, "the credential is no longer valid");
+    }
 }

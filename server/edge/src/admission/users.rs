@@ -35,11 +35,11 @@ pub(super) struct Passwords {
 }
 
 impl Passwords {
-    pub(super) fn new(clock: SharedClock) -> Self {
+    pub(super) fn new(clock: SharedClock, queue_kib: u64) -> Self {
         let count = std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2));
         Self {
             good: Arc::default(),
-            waiting: Quota::new(WAITING),
+            waiting: Quota::new(WAITING.at_most(queue_kib)),
             names: Quota::new(Limits { client: 1, ..Limits::NONE }),
             hashing: Hashing::new(count, clock),
         }

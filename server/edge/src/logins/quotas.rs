@@ -27,13 +27,12 @@ pub struct Waiting {
     _permit: Permit,
 }
 
-impl Default for LoginQuotas {
-    fn default() -> Self {
-        Self { waiting: Quota::new(WAITING), requests: Quota::new(REQUESTS) }
-    }
-}
-
 impl LoginQuotas {
+    /// The waiting credentials take at most `queue_kib`.
+    pub fn new(queue_kib: u64) -> Self {
+        Self { waiting: Quota::new(WAITING.at_most(queue_kib)), requests: Quota::new(REQUESTS) }
+    }
+
     /// Lets a client of `broker` wait; `None` if too many do.
     pub fn enter(&self, broker: Holder, kib: u64) -> Option<Waiting> {
         Some(Waiting { broker, requests: self.requests.clone(), _permit: self.waiting.try_take(broker, kib).ok()? })
@@ -56,7 +55,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_hanging_servers_of_a_namespace_leave_requests_for_the_other_namespaces_of_its_account() {
-        let quotas = LoginQuotas::default();
+        let quotas = LoginQuotas::new(u64::MAX);
         let fill = |namespace, broker| {
             let broker = Holder::namespace(AccountId(1), NamespaceId(namespace)).broker(BrokerId(broker));
             let waiting: Vec<Waiting> = std::iter::from_fn(|| quotas.enter(broker, 16)).collect();

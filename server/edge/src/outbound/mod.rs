@@ -8,6 +8,7 @@
 mod address;
 mod body;
 mod error;
+mod memory;
 mod names;
 mod shown;
 mod streams;
@@ -26,12 +27,13 @@ use std::time::Duration;
 use body::Body;
 use bytes::Bytes;
 pub use error::OutboundError;
+pub use memory::{BodyBudget, BodyMemory};
 use names::CheckedNames;
 pub use names::{Names, SystemNames};
 pub use reqwest::Method;
 use reqwest::header::{CONTENT_LENGTH, HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Certificate, Client, ClientBuilder, Url, redirect};
-use rookery_base::quota::{Holder, Quota};
+use rookery_base::quota::Holder;
 use rookery_base::text::tidy_pem;
 use rookery_base::threads::Threads;
 use rookery_config::OutboundConfig;
@@ -122,7 +124,7 @@ pub struct Outbound {
     authorities: Vec<Certificate>,
     tune: Tune,
     permits: Semaphore,
-    large_answers: Quota,
+    large_answers: BodyBudget,
     thread: Threads,
 }
 
@@ -149,15 +151,15 @@ impl Outbound {
             authorities,
             tune,
             permits: Semaphore::new(REQUESTS),
-            large_answers: Quota::new(body::LARGE_ANSWERS),
+            large_answers: BodyBudget::new(body::LARGE_ANSWERS),
             thread: Threads::on_demand("outbound", 1),
         })
     }
 
     /// Lets large answers take at most `bytes` together.
     #[must_use]
-    pub fn within(mut self, bytes: usize) -> Self {
-        self.large_answers = Quota::new(body::LARGE_ANSWERS.at_most(bytes as u64));
+    pub fn within(mut self, bytes: u64) -> Self {
+        self.large_answers = BodyBudget::new(body::LARGE_ANSWERS.at_most(bytes));
         self
     }
 
@@ -192,7 +194,7 @@ impl Outbound {
         }
         let client = if url.scheme() == "https" { self.secure()? } else { &self.plain };
         let Request { method, body, timeout, most, holder, .. } = request;
-        let kept = Body::new(holder.map(|holder| self.large_answers.permit(holder)));
+        let kept = Body::new(holder.map(|holder| self.large_answers.memory(holder)));
         let mut call = reqwest::Request::new(method, url);
         *call.headers_mut() = headers;
         *call.body_mut() = (!body.is_empty()).then(|| match &progress {

@@ -135,8 +135,15 @@ impl Node {
         let sealer = sealing_key::find_sealer(config, &files).await?;
         let outbound = outbound(config)?;
         let (domain, handshakes) = (config.node.domain.clone(), handshake_threads.handle());
-        let admission =
-            Admission::new(metadata.clone(), clock.clone(), domain, outbound.clone(), sealer.clone(), handshakes);
+        let admission = Admission::new(
+            metadata.clone(),
+            clock.clone(),
+            domain,
+            outbound.clone(),
+            sealer.clone(),
+            handshakes,
+            config.limits.checks,
+        );
         let queries = Queries::new(files.node, metadata.watch(), peers.clone());
         let features = Features::new(Context {
             node: files.node,
@@ -365,7 +372,7 @@ fn links(
 /// What sends requests to URLs of tenants.
 fn outbound(config: &Config) -> Result<Arc<Outbound>, NodeError> {
     let outbound = Outbound::start(&config.outbound, Arc::new(SystemNames::default())).map_err(NodeError::Feature)?;
-    Ok(Arc::new(outbound.within(config.limits.transfers)))
+    Ok(Arc::new(outbound.within(config.limits.transfer_parts().answers)))
 }
 
 /// Where clients connect.

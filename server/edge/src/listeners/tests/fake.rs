@@ -11,7 +11,7 @@ use rookery_broker::budgets::Budgets;
 use rookery_broker::core::{
     Admitted, AuthRequest, Bulletin, ConnKey, HookMessage, Principal, Quota, Settings, Tally, Transport, Verdict, View,
 };
-use rookery_broker::mqtt::codec::ReasonCode;
+use rookery_broker::mqtt::session::Ending;
 use rookery_broker::{Mail, Mailbox, Services};
 use rookery_shard::worker_api::{
     ClaimEvent, ClaimRequest, ClusterEvent, Holder, InterestChange, Leave, Need, Replicas, Run, SendError,
@@ -171,7 +171,7 @@ impl View for Fake {
     fn wall(&self) -> UnixMillis {
         SystemClock.wall()
     }
-    fn admits(&self, _: &Admitted) -> Result<(), ReasonCode> {
+    fn admits(&self, _: &Admitted) -> Result<(), Ending> {
         Ok(())
     }
     fn settings(&self, _: BrokerId) -> Option<Arc<Settings>> {

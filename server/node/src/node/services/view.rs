@@ -5,9 +5,8 @@ use std::sync::Arc;
 use rookery_base::clock::{Moment, UnixMillis};
 use rookery_base::ids::{BrokerId, CellId, Epoch, NodeId};
 use rookery_broker::core::{Admitted, Settings, Targets, Transport, View};
-use rookery_broker::mqtt::codec::ReasonCode;
-use rookery_edge::admission::{settings_of, still_admits};
-use rookery_edge::auth::Denied;
+use rookery_broker::mqtt::session::Ending;
+use rookery_edge::admission::{ending_for, settings_of, still_admits};
 use rookery_metadata::NodeRecord;
 
 use super::NodeServices;
@@ -47,12 +46,9 @@ impl View for NodeServices {
         self.clock.wall()
     }
 
-    fn admits(&self, admitted: &Admitted) -> Result<(), ReasonCode> {
+    fn admits(&self, admitted: &Admitted) -> Result<(), Ending> {
         let state = self.metadata.view();
-        still_admits(&state, admitted, self.clock.wall()).map_err(|denied| match denied {
-            Denied::NoBroker => ReasonCode::ADMINISTRATIVE_ACTION,
-            _ => ReasonCode::NOT_AUTHORIZED,
-        })
+        still_admits(&state, admitted, self.clock.wall()).map_err(|denied| ending_for(&denied, &admitted.principal))
     }
 
     fn settings(&self, broker: BrokerId) -> Option<Arc<Settings>> {

@@ -1,0 +1,88 @@
+//! Shares the memory for one kind of large bodies between tenants.
+
+use rookery_base::quota::{Holder, Limits, Permit, Quota};
+
+/// A body counts for at most a quarter of the limit, so it fits while the bodies of another tenant hang. A larger body is
+/// *oversized*, and also needs a turn that only one body has at a time.
+#[derive(Clone, Debug)]
+pub struct BodyBudget {
+    bytes: Quota,
+    oversized: Quota,
+    quarter: u64,
+}
+
+/// The memory of one body. It is given back when this is dropped.
+#[derive(Debug)]
+#[must_use]
+pub struct BodyMemory {
+    bytes: Permit,
+    turn: Permit,
+    quarter: u64,
+}
+
+impl BodyBudget {
+    /// `limits` are in bytes.
+    pub fn new(limits: Limits) -> Self {
+        let oversized = Quota::new(Limits { node: 1, ..Limits::NONE });
+        Self { bytes: Quota::new(limits), oversized, quarter: limits.node.min(limits.account) / 4 }
+    }
+
+    /// For a body of `holder` that takes nothing yet.
+    pub fn memory(&self, holder: Holder) -> BodyMemory {
+        BodyMemory { bytes: self.bytes.permit(holder), turn: self.oversized.permit(holder), quarter: self.quarter }
+    }
+
+    /// The bytes that all bodies count for.
+    pub fn held(&self) -> u64 {
+        self.bytes.held(&Holder::NODE)
+    }
+}
+
+impl BodyMemory {
+    /// Waits until the body may have `size` bytes. The first call reserves for `most`, the body's largest size: bodies
+    /// that each held a part of their need would wait for each other. The body with the turn waits for nothing more.
+    pub async fn reserve(&mut self, size: u64, most: u64) {
+        if self.is_empty() {
+            self.bytes.grow(most.min(self.quarter)).await;
+        }
+        if size > self.quarter && self.turn.amount() == 0 {
+            self.turn.grow(1).await;
+        }
+    }
+
+    /// The body is complete, and has `size` bytes.
+    pub fn shrink_to(&mut self, size: u64) {
+        self.bytes.set(size.min(self.quarter));
+        if size <= self.quarter {
+            self.turn.set(0);
+        }
+    }
+
+    /// Whether nothing is reserved.
+    pub fn is_empty(&self) -> bool {
+        self.bytes.amount() == 0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+    use rookery_base::ids::AccountId;
+
+    use super::*;
+
+    #[test]
+    fn bodies_above_the_whole_budget_pass_one_at_a_time_and_delay_no_usual_one() {
+        let budget = BodyBudget::new(Limits { node: 80, ..Limits::NONE });
+        let [mut first, mut second, mut usual] = [1, 2, 3].map(|id| budget.memory(Holder::account(AccountId(id))));
+        assert!(first.reserve(1000, 1000).now_or_never().is_some());
+        assert!(second.reserve(20, 1000).now_or_never().is_some(), "it may yet end early");
+        assert!(second.reserve(21, 1000).now_or_never().is_none());
+        assert!(usual.reserve(20, 20).now_or_never().is_some());
+        first.shrink_to(21);
+        assert!(second.reserve(21, 1000).now_or_never().is_none());
+        first.shrink_to(5);
+        assert!(second.reserve(1000, 1000).now_or_never().is_some());
+        assert_eq!(budget.held(), 45);
+    }
+}
