@@ -79,6 +79,10 @@ impl Level {
     pub const RETAINED_WITHOUT_DEAD: Level = Level(14);
     /// A node reports its full disk also to the shards of which it has no replica.
     pub const ALL_DISKS: Level = Level(14);
+    /// A backup pins the messages of all shards before it copies them.
+    pub const PINNED_BACKUPS: Level = Level(14);
+    /// `queue_messages` and `queue_bytes` may be 0, which the preset `standard` uses. It allows more subscriptions too.
+    pub const DISK_SIZED_QUEUES: Level = Level(14);
     /// The highest level that this binary supports.
     pub const LATEST: Level = Level(14);
 }

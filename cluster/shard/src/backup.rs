@@ -1,6 +1,8 @@
 //! The part of a shard that a backup holds, and how the shard of a new cluster takes it: sessions with their
 //! subscriptions, shared queues, and wills. Claims are left out, because a new cluster has no connections yet.
 
+mod pin;
+
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -10,6 +12,7 @@ use rookery_base::ids::{ClientId, Epoch, QueueId, SessionId, SessionName};
 use rookery_storage::messages::Key;
 use serde::{Deserialize, Serialize};
 
+pub use self::pin::PinnedMessages;
 use super::command::{decode, encode};
 use super::snapshot::EPOCHS;
 use super::{ClaimKey, Note, NoteId, Outcome, PartitionOptions, Queued, QueuedMessage, SavedPartition, ShardState};

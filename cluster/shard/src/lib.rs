@@ -28,7 +28,7 @@ mod tests;
 mod tick;
 pub mod worker_api;
 
-pub use backup::{BackupEntry, Cursor, Part, StoredMessage};
+pub use backup::{BackupEntry, Cursor, Part, PinnedMessages, StoredMessage};
 pub use claims::events::Unpublished;
 pub use claims::wills::Will;
 pub use command::{ClaimKey, Claimant, Command, Effect, Outcome, Refusal, Resumption};

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use rookery_base::consensus::{Replicated, UnknownCommand};
-use rookery_base::ids::{BrokerId, LogIndex};
+use rookery_base::ids::{BrokerId, LogIndex, QueueId};
 use rookery_storage::messages::Key;
 
 use super::{Append, Command, Delivery, Effect, News, Queue, QueueSpan, Queued, ShardState, ShardView};
@@ -54,7 +54,12 @@ impl<O: Observer> Machine<O> {
 
     /// As [`ShardState::next_span`], without the messages of an entry that the store has yet to get.
     pub fn next_stored_span(&self, from: Key) -> Option<QueueSpan> {
-        let mut span = self.state.next_span(from)?;
+        self.next_stored_span_through(from, Key::END.queue)
+    }
+
+    /// The same, in the queues up to `last`.
+    pub(super) fn next_stored_span_through(&self, from: Key, last: QueueId) -> Option<QueueSpan> {
+        let mut span = self.state.next_span_through(from, last)?;
         span.next = self.entry.1.first_of(span.from.queue).unwrap_or(span.next);
         Some(span)
     }

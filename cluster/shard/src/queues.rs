@@ -169,7 +169,12 @@ impl ShardState {
 
     /// The first messages from `from` on, in any queue.
     pub fn next_span(&self, from: Key) -> Option<QueueSpan> {
-        self.queues.by_id.range(from.queue..).find_map(|(id, queue)| {
+        self.next_span_through(from, Key::END.queue)
+    }
+
+    /// The same, in the queues up to `last`.
+    pub(super) fn next_span_through(&self, from: Key, last: QueueId) -> Option<QueueSpan> {
+        self.queues.by_id.range(from.queue..=last).find_map(|(id, queue)| {
             let first = if *id == from.queue { from.position } else { 0 };
             let Range { start, end } = queue.waiting().within(first..u64::MAX).find(|range| !range.is_empty())?;
             Some(QueueSpan {

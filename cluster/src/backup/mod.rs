@@ -15,6 +15,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rookery_base::clock::UnixMillis;
 use rookery_base::ids::{BrokerId, ClusterId, NodeId};
+use rookery_base::level::Level;
 use rookery_base::limits::{MAX_COMMAND_BYTES, MAX_GRPC_MESSAGE_BYTES, MAX_MOVED_SESSION_BYTES};
 use rookery_metadata::{Entry, RELEASED_RECORD, decode_record, encode_record};
 use rookery_shard::BackupEntry;
@@ -72,6 +73,8 @@ pub enum Item {
         /// Its private key, encrypted like the keys of the brokers.
         sealed_key: Bytes,
     },
+    /// The cluster's level, from level 14 on. An earlier release refuses the backup, because it would misread some values.
+    Level(Level),
 }
 
 /// A retained message.
@@ -110,7 +113,11 @@ impl Item {
             [RELEASED_METADATA, rest @ ..] => entry(&[&[RELEASED_RECORD], rest].concat()),
             [METADATA, record @ ..] => entry(record),
             // Postcard would also take a longer form of the number 0, and read the entry in a wrong layout.
-            _ => parse(body, 0).ok().filter(|item| !matches!(item, Self::Metadata(_))),
+            _ => match parse(body, 0).ok()? {
+                Self::Metadata(_) => None,
+                Self::Level(level) if level > Level::LATEST => None,
+                item => Some(item),
+            },
         }
     }
 }
@@ -387,6 +394,13 @@ mod tests {
         writer.put(&[99, 1, 2]).expect("is taken");
         let error = read(&writer.finish().expect("ends")).expect_err("is not known");
         assert!(error.to_string().contains("made by rookery 9.1"), "{error}");
+    }
+
+    #[test]
+    fn a_backup_of_a_later_level_is_not_read() {
+        let decoded = |level| Item::decode(&Item::Level(level).encode());
+        assert_eq!(decoded(Level::LATEST), Some(Item::Level(Level::LATEST)));
+        assert_eq!(decoded(Level(Level::LATEST.0 + 1)), None);
     }
 
     #[test]

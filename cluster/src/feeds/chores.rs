@@ -85,6 +85,7 @@ pub(super) async fn run(feeds: Feeds) {
             () = &mut pause => {
                 let replicas = config.shards.iter().filter_map(|shard| Some((*shard, config.sources.replica(*shard)?)));
                 let replicas: Vec<(GroupId, Replica)> = replicas.collect();
+                replicas.iter().for_each(|(_, it)| it.pins.lock().drop_abandoned(config.clock.now()));
                 let applied = replicas.iter().map(|(_, it)| it.read(|state| state.queue_commands())).reduce(u64::wrapping_add);
                 let is_busy = std::mem::replace(&mut commands, applied) != applied;
                 let written = *retained_written.borrow();

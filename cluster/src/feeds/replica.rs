@@ -12,6 +12,7 @@ use rookery_storage::messages::MessageStore;
 use rookery_storage::retained::Lag;
 use tokio::sync::Notify;
 
+use super::pins::Pins;
 use super::source::Source;
 
 /// Is told what a replica has applied, see [`Observer::applied`].
@@ -36,9 +37,10 @@ struct Slot {
 /// One replica: a state machine for Raft, whose state others can read. Cheap to clone.
 #[derive(Clone)]
 pub struct Replica {
-    /// Lock order: this lock first, then the lock of `source`.
+    /// Lock order: this lock first, then the lock of `source` or of `pins`.
     pub(super) machine: Arc<Mutex<Machine<Watcher>>>,
     pub(super) source: Arc<Source>,
+    pub(super) pins: Arc<Mutex<Pins>>,
 }
 
 pub(super) struct Watcher {
@@ -64,7 +66,8 @@ impl Sources {
         let source = Arc::new(Source::new(store, self.waker(shard)));
         let watcher = Watcher { source: source.clone(), on_applied, leftovers: self.leftovers.clone() };
         let machine = Arc::new(Mutex::new(Machine::new(watcher, seed)));
-        self.slots.lock().entry(shard).or_default().replica.insert(Replica { machine, source }).clone()
+        let replica = Replica { machine, source, pins: Arc::default() };
+        self.slots.lock().entry(shard).or_default().replica.insert(replica).clone()
     }
 
     /// Removes a replica that has left this node.
@@ -113,7 +116,9 @@ impl Replicated for Replica {
     }
 
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), UnknownCommand> {
-        self.machine.lock().restore(snapshot)
+        let mut machine = self.machine.lock();
+        self.pins.lock().drop_open();
+        machine.restore(snapshot)
     }
 }
 

@@ -113,7 +113,7 @@ impl Cluster {
                 let home = Home { incarnation, worker: WorkerId(0) };
                 self.shard.apply(rookery_shard::Command::Restore { home, entries: vec![entry] }, &mut Vec::new());
             }
-            Item::Retained(_) | Item::Queue(_) | Item::Authority { .. } => {}
+            Item::Retained(_) | Item::Queue(_) | Item::Authority { .. } | Item::Level(_) => {}
         }
     }
 

@@ -9,8 +9,10 @@ use rookery_base::consensus::LogEnd;
 use rookery_base::ids::{BrokerId, GroupId, LogIndex, NamedQueueId};
 use rookery_base::topics::NamedQueue;
 use rookery_cluster::backup::Retained;
+use rookery_cluster::feeds::{MessagesCursor, MessagesPart, PinError, PinId, PinStep};
 use rookery_metadata::Undelivered;
 use rookery_shard::worker_api::{HookActivity, RefusalsWanted, SeenRefusal, Totals};
+use rookery_shard::{Cursor, Part};
 use serde::{Deserialize, Serialize};
 
 use crate::{Numbered, PROMPT};
@@ -138,4 +140,34 @@ impl Numbered for IngestBacklog {
     const NUMBER: u8 = 9;
     const DEADLINE: Duration = PROMPT;
     type Response = Vec<Undelivered>;
+}
+
+/// Changes the pin of a backup in the node's replica of a shard.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct ChangePin(pub PinId, pub PinStep);
+
+impl Numbered for ChangePin {
+    const NUMBER: u8 = 10;
+    const DEADLINE: Duration = SLOW;
+    type Response = Result<(), PinError>;
+}
+
+/// A part of a shard's sessions, wills and shared queues, from the replica that has the pin.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct CopyPinnedOwners(pub PinId, pub Cursor);
+
+impl Numbered for CopyPinnedOwners {
+    const NUMBER: u8 = 11;
+    const DEADLINE: Duration = SLOW;
+    type Response = Result<Part, PinError>;
+}
+
+/// A part of a shard's messages, from the replica that has the pin.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct CopyPinnedMessages(pub PinId, pub MessagesCursor);
+
+impl Numbered for CopyPinnedMessages {
+    const NUMBER: u8 = 12;
+    const DEADLINE: Duration = SLOW;
+    type Response = Result<MessagesPart, PinError>;
 }

@@ -1,17 +1,24 @@
 //! New clusters with the data of an old one: from a backup, and from the last remaining node.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Output, Stdio};
 
+use bytes::Bytes;
 use rookery_broker::mqtt::codec::QoS;
 use rookery_edge::client::{Client, Scheme};
+use rookery_proto::admin::cluster_client::ClusterClient;
+use rookery_proto::admin::{BackupReply, BackupRequest};
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
+use tonic::{Code, Request, Status};
 
 use crate::dev::{Cluster, until};
-use crate::harness::{PROGRAM, connect, credentials, folder, free_address, next_message, output, run, three};
+use crate::harness::{
+    PROGRAM, connect, credentials, folder, free_address, json_of, next_message, output, run, three, with_all_shards,
+};
 use crate::mqtt::sessions::{session, settled};
 use crate::operations::bad_start::settings;
 
@@ -157,4 +164,67 @@ async fn the_last_node_founds_a_new_cluster_with_what_it_has() {
     let status = cluster.status(3).await.expect("answers");
     assert!(status.groups.iter().all(|group| group.voters == [1] && group.leader == Some(1)), "{status:?}");
     held.ping().await.expect("the connection holds");
+}
+
+/// Asks node 1 for the part of a backup that begins at `after`.
+async fn part(cluster: &Cluster, after: Bytes) -> Result<BackupReply, Status> {
+    let token = fs::read_to_string(&cluster.info().api_token_file).expect("reads");
+    let mut request = Request::new(BackupRequest { seal: vec![7; 32].into(), after });
+    request.metadata_mut().insert("authorization", format!("Bearer {}", token.trim()).parse().expect("is text"));
+    let mut client = ClusterClient::connect(format!("http://{}", cluster.info().node(1).grpc)).await.expect("connects");
+    client.backup(request).await.map(tonic::Response::into_inner)
+}
+
+#[tokio::test]
+#[ignore = "cluster: starts real nodes"]
+async fn a_backup_has_the_messages_that_links_move_meanwhile_and_ends_if_it_loses_its_pins() {
+    const LINKS: usize = 6;
+    let mut cluster = with_all_shards(1).await;
+    let links = async |words: &str| {
+        let mut said = Vec::new();
+        for link in 0..LINKS {
+            let words = words.replace('N', &link.to_string());
+            said.push(json_of(&cluster, &format!("link {words} --broker hello --namespace demo")).await);
+        }
+        said
+    };
+    json_of(&cluster, "broker create central --namespace demo").await;
+    json_of(&cluster, "queue create all --filter # --partitions 16 --broker central --namespace demo").await;
+    links("create up-N --to central --filter N/#").await;
+    links("pause up-N").await;
+    let topics = Vec::from_iter((0..LINKS * 10).map(|number| format!("{}/job-{number}/end", number % LINKS)));
+    let mut publisher = connect(&cluster, 1, &credentials(&cluster)[0]).await;
+    for topic in &topics {
+        publisher.publish(topic, "", QoS::AtLeastOnce, false).await.expect("is acknowledged");
+    }
+
+    let (mut missing, mut after, mut have_moved) = (BTreeSet::from_iter(&topics), Bytes::new(), false);
+    loop {
+        let reply = part(&cluster, after).await.expect("is made");
+        missing.retain(|topic| !reply.items.iter().any(|item| String::from_utf8_lossy(item).contains(*topic)));
+        after = reply.next;
+        if after.is_empty() {
+            break;
+        }
+        // Some partitions are copied by now, and some links are not.
+        if missing.len() <= topics.len() / 2 && !std::mem::replace(&mut have_moved, true) {
+            links("resume up-N").await;
+            let are_empty = async || links("describe up-N").await.iter().all(|link| link["backlog"] == 0);
+            until("the links have caught up", are_empty).await.expect("in time");
+        }
+    }
+    assert!(have_moved && missing.is_empty(), "{missing:?}");
+
+    let before_pins = part(&cluster, Bytes::new()).await.expect("is made").next;
+    let mut after = part(&cluster, before_pins).await.expect("is made").next;
+    cluster.kill(1).await.expect("dies");
+    cluster.restart(1).await.expect("serves");
+    let refused = loop {
+        match part(&cluster, after).await {
+            Ok(reply) => after = reply.next,
+            Err(refused) => break refused,
+        }
+        assert!(!after.is_empty(), "the backup has ended without its pins");
+    };
+    assert_eq!(refused.code(), Code::FailedPrecondition, "{refused}");
 }

@@ -89,6 +89,13 @@ impl SavedPartition {
     pub(crate) fn highest(&self) -> u64 {
         self.log.iter().chain([&self.queue]).map(|(id, first)| id.0.max(*first)).max().unwrap_or(0)
     }
+
+    /// Lowers the first position of each queue for which `first_of` has one.
+    pub(crate) fn begin_at(&mut self, first_of: impl Fn(QueueId) -> Option<u64>) {
+        for (id, first) in self.log.iter_mut().chain([&mut self.queue]) {
+            *first = first_of(*id).map_or(*first, |earlier| earlier.min(*first));
+        }
+    }
 }
 
 impl ShardState {

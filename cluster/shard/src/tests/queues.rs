@@ -6,6 +6,7 @@ mod filters;
 mod migration;
 mod notes;
 mod partitions;
+mod pins;
 mod restrictions;
 mod resuming;
 

@@ -15,4 +15,4 @@ mod store;
 pub use self::budget::Budget;
 pub use self::keys::{Key, Keys, Positions, Ranges, Retention};
 pub use self::recent::Message;
-pub use self::store::{Amount, CopyCursor, MessageStore, QueueReader, ReadError};
+pub use self::store::{Amount, CopyCursor, MessageStore, QueueReader, ReadError, StorePin};

@@ -1,6 +1,7 @@
 //! The messages of one replica of a shard, in memory and in files. Methods that use the disk say that they block.
 
 mod folder;
+mod pin;
 mod read;
 mod read_ahead;
 #[cfg(test)]
@@ -19,6 +20,8 @@ use rookery_base::ids::GroupId;
 use tokio::sync::Notify;
 
 use self::folder::{File, Folder};
+pub use self::pin::StorePin;
+use self::pin::kept_with;
 pub use self::read::{Amount, CopyCursor, QueueReader, ReadError};
 use super::budget::{Budget, Share};
 use super::changes::Changes;
@@ -59,7 +62,9 @@ struct State {
     suspects: BTreeSet<u64>,
     /// The saved snapshot's retention.
     retention: Arc<Retention>,
-    /// Counts the changes of `retention`, and the losses of messages.
+    /// The keys of each [`StorePin`].
+    pins: Vec<Arc<Keys>>,
+    /// Counts the changes of `retention`, the ends of pins, and the losses of messages.
     revision: u64,
     changes: Changes,
     /// Whether a damaged file was set aside since a snapshot was saved.
@@ -105,6 +110,7 @@ impl MessageStore {
             files: Arc::new(files.into_iter().map(|file| (file.number, Arc::new(file))).collect()),
             suspects: BTreeSet::new(),
             retention: Arc::default(),
+            pins: Vec::new(),
             revision: 0,
             changes: Changes::default(),
             has_lost: false,
@@ -143,19 +149,20 @@ impl MessageStore {
         self.state.lock().share.is_full()
     }
 
-    /// Moves the recent messages into a durable file. It leaves out those that are finished: by the retention of the
-    /// `snapshot` that is about to be saved, or else by that of the saved one. Blocks.
+    /// Moves the recent messages into a durable file. It leaves out those that are finished and not pinned: by the
+    /// retention of the `snapshot` that is about to be saved, or else by that of the saved one. Blocks.
     ///
     /// # Errors
     /// Those of the disk. The messages stay in memory.
     pub fn flush(&self, snapshot: Option<&Retention>) -> io::Result<()> {
         let _flushing = self.flushing.lock();
-        let (sealed, saved) = {
+        let (sealed, saved, pins) = {
             let state = &mut *self.state.lock();
-            (state.seal(), state.retention.clone())
+            (state.seal(), state.retention.clone(), state.pins.clone())
         };
+        let kept = kept_with(snapshot.unwrap_or(&saved), &pins);
         for recent in sealed {
-            let content = recent.to_file(self.group, &snapshot.unwrap_or(&saved).kept);
+            let content = recent.to_file(self.group, &kept);
             content.map_or(Ok(()), |content| self.add_file(&content))?;
             let mut state = self.state.lock();
             state.sealed.remove(0);

@@ -43,7 +43,7 @@ pub use error::{ApiError, ApiErrorKind, ApiResult};
 pub use grpc::{RETRY, routes as grpc_routes};
 pub use health::shards_named;
 pub use page::{Listed, Page};
-pub use ports::{BackupAsked, BackupPart, ClusterView, Everywhere, Readiness};
+pub use ports::{BackupAsked, BackupFailure, BackupPart, ClusterView, Everywhere, Readiness};
 pub use rights::Access;
 pub use serve::{Port, Protocol, serve, serve_monitoring};
 pub use service::{BrokerEndpoint, Service, Tools};

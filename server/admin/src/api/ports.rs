@@ -51,9 +51,9 @@ pub trait ClusterView: Send + Sync + 'static {
     fn ingests(&self) -> Option<&dyn IngestPort> {
         None
     }
-    /// A part of a backup, or why it cannot be made now.
-    fn backup(&self, _asked: BackupAsked) -> BoxFuture<'_, Result<BackupPart, String>> {
-        Box::pin(async { Err("this node makes no backups".to_owned()) })
+    /// A part of a backup, or why it cannot be made.
+    fn backup(&self, _asked: BackupAsked) -> BoxFuture<'_, Result<BackupPart, BackupFailure>> {
+        Box::pin(async { Err(BackupFailure::Unavailable("this node makes no backups".to_owned())) })
     }
 }
 
@@ -78,4 +78,13 @@ pub struct BackupPart {
     pub items: Vec<Bytes>,
     /// Where the next part begins; empty after the last one.
     pub next: Bytes,
+}
+
+/// Why a part of a backup cannot be made. The texts are for people.
+#[derive(Debug)]
+pub enum BackupFailure {
+    /// The caller may ask for the same part again.
+    Unavailable(String),
+    /// The caller must begin a new backup.
+    Interrupted(String),
 }

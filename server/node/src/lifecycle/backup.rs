@@ -1,11 +1,16 @@
-//! This node's answers to calls for a backup, one part at a time. The caller says where the next part begins. So this
-//! node keeps nothing between two calls, and any other node can continue the backup.
+//! This node's answers to calls for a backup, one part at a time. The caller says where the next part begins. So any
+//! other node can continue the backup. Only the [`pins`] stay in the cluster between two calls.
+
+mod pins;
 
 use bytes::Bytes;
+use rookery_admin::api::BackupFailure::{self, Unavailable};
 use rookery_admin::api::{BackupAsked, BackupPart};
 use rookery_base::blocking::blocking_io;
+use rookery_base::clock::SharedClock;
 use rookery_base::consensus::SharedConsensus;
-use rookery_base::ids::{BrokerId, CellId, GroupId};
+use rookery_base::ids::{BrokerId, CellId, GroupId, NodeId};
+use rookery_base::level::Level;
 use rookery_base::rng::{Rng, SharedRng};
 use rookery_cluster::backup::{Item, PART_BYTES, Retained};
 use rookery_cluster::feeds::{Feeds, MessagesCursor};
@@ -15,11 +20,13 @@ use rookery_edge::auth::{
 };
 use rookery_metadata::{Entry, IngestEntry, Metadata, State};
 use rookery_query::Queries;
-use rookery_query::requests::{CopyRetained, RetainedPart};
+use rookery_query::requests::{CopyPinnedMessages, CopyPinnedOwners, CopyRetained, RetainedPart};
 use rookery_shard::{Command, Part};
 use rookery_storage::retained::Pages;
 use rookery_storage::retained::store::Store;
 use serde::{Deserialize, Serialize};
+
+use self::pins::Pins;
 
 /// The most retained messages in one part.
 const PAGE: Pages = Pages { messages: 2000, bytes: PART_BYTES, steps: 20_000 };
@@ -38,6 +45,12 @@ enum Stage {
     Messages(GroupId, MessagesCursor),
     /// As `Retained`, in this home, then in the homes after it.
     RetainedInHome(CellId, BrokerId, Option<String>),
+    /// Pins the messages of all shards, before the metadata. This and the later variants are since level 14.
+    Pin,
+    /// Any other stage of a backup that has pins.
+    Pinned(Pins, Box<Stage>),
+    /// Releases the last pins. This is a part of its own, so that the one before it can be requested again.
+    Release,
 }
 
 /// Items of a backup, and where the next part begins. `None`: this was the last part.
@@ -45,6 +58,8 @@ type Found = (Vec<Item>, Option<Stage>);
 
 /// What backups are made from.
 pub struct Backups {
+    pub node: NodeId,
+    pub clock: SharedClock,
     pub metadata: Metadata,
     pub queries: Queries,
     pub retained: Store,
@@ -57,55 +72,123 @@ impl Backups {
     /// The part that `asked` names. `feeds` is set once this node serves.
     ///
     /// # Errors
-    /// The part cannot be made now; the text says why, for people.
-    pub async fn part(&self, asked: &BackupAsked, feeds: Option<&Feeds>) -> Result<BackupPart, String> {
-        let stage = match asked.after.is_empty() {
-            true => Stage::Metadata(rookery_metadata::Cursor::START),
-            false => serde_json::from_slice(&asked.after)
-                .map_err(|_| "the position `after` is not from an earlier part of a backup")?,
-        };
+    /// The part cannot be made now, or the backup has lost a pin.
+    pub async fn part(&self, asked: &BackupAsked, feeds: Option<&Feeds>) -> Result<BackupPart, BackupFailure> {
         let state = self.metadata.view();
-        let cluster = state.cluster().ok_or("the cluster is still being initialized: try again in a few seconds")?.id;
-        let (items, next) = match stage {
-            Stage::Metadata(from) => {
-                let (entries, next) = state.entries(from);
-                let to = Sealer::new(asked.seal, &[]);
-                let first = asked.after.is_empty();
-                let authority = first.then(|| authority_for(&self.sealer, &to, self.rng.as_ref(), &state));
-                let entries = entries.into_iter().map(|entry| sealed_for(&self.sealer, &to, self.rng.as_ref(), entry));
-                let items = authority.into_iter().chain(entries).collect::<Result<Vec<_>, _>>()?;
-                (items, Some(next.map_or(Stage::Retained(BrokerId(0), None), Stage::Metadata)))
+        let too_early = || Unavailable("the cluster is still being initialized: try again in a few seconds".to_owned());
+        let cluster = state.cluster().ok_or_else(too_early)?.id;
+        let to = Sealer::new(asked.seal, &[]);
+        let (items, next) = if asked.after.is_empty() {
+            self.first_part(&state, &to)?
+        } else {
+            let foreign = |_| Unavailable("the position `after` is not from an earlier part of a backup".to_owned());
+            match serde_json::from_slice(&asked.after).map_err(foreign)? {
+                Stage::Pinned(mut pins, stage) => {
+                    self.update_pins(&state, &mut pins, &stage).await?;
+                    let (items, next) = self.read(&state, &to, feeds, Some(&pins), *stage).await?;
+                    let next = next.or_else(|| (!pins.is_empty()).then_some(Stage::Release));
+                    (items, next.map(|next| Stage::Pinned(pins, Box::new(next))))
+                }
+                stage => self.read(&state, &to, feeds, None, stage).await?,
             }
-            Stage::Retained(..) if !self.retained.complete() => {
-                return Err("this node is still copying retained messages from the others: try again later, or through another node".to_owned());
-            }
-            Stage::Retained(broker, after) => {
-                let (items, next) = read_retained(&self.retained, broker, after).await?;
-                let next = next.map(|(broker, after)| Stage::Retained(broker, after));
-                (
-                    items.into_iter().map(Item::Retained).collect(),
-                    next.or(Some(after_retained(&state, CellId::CLUSTER))),
-                )
-            }
-            Stage::RetainedInHome(home, broker, after) => self.retained_in_home(&state, home, broker, after).await?,
-            Stage::Shard(group, from) => self.shard(&state, group, from).await?,
-            Stage::Messages(group, from) => messages(&state, feeds, group, from).await?,
         };
         let next = next.and_then(|next| serde_json::to_vec(&next).ok()).map(Bytes::from).unwrap_or_default();
         let items = items.iter().map(Item::encode).collect();
         Ok(BackupPart { cluster, shards: state.shards(), items, next })
     }
 
-    async fn shard(&self, state: &State, group: GroupId, from: rookery_shard::Cursor) -> Result<Found, String> {
-        let asked = self.consensus.propose(group, Command::Copy { from }.encode()).await;
-        let answer = asked.map_err(|why| format!("session shard {group} does not respond: {why}"))?;
-        let Part { entries, next } = Part::decode(&answer.outcome).map_err(|why| why.to_string())?;
+    /// Needs no shard: the command line waits for a cluster only in the later parts.
+    fn first_part(&self, state: &State, to: &Sealer) -> Result<Found, BackupFailure> {
+        let authority = authority_for(&self.sealer, to, self.rng.as_ref(), state).map_err(Unavailable)?;
+        if state.level() < Level::PINNED_BACKUPS {
+            return Ok((vec![authority], Some(Stage::Metadata(rookery_metadata::Cursor::START))));
+        }
+        Ok((vec![authority, Item::Level(state.level())], Some(Stage::Pin)))
+    }
+
+    async fn read(
+        &self,
+        state: &State,
+        to: &Sealer,
+        feeds: Option<&Feeds>,
+        pins: Option<&Pins>,
+        stage: Stage,
+    ) -> Result<Found, BackupFailure> {
+        match stage {
+            Stage::Pin => {
+                let metadata = Box::new(Stage::Metadata(rookery_metadata::Cursor::START));
+                Ok((Vec::new(), Some(Stage::Pinned(self.pin_all(state).await?, metadata))))
+            }
+            Stage::Metadata(from) => {
+                let (entries, next) = state.entries(from);
+                let entries = entries.into_iter().map(|entry| sealed_for(&self.sealer, to, self.rng.as_ref(), entry));
+                let items = entries.collect::<Result<_, _>>().map_err(Unavailable)?;
+                Ok((items, Some(next.map_or(Stage::Retained(BrokerId(0), None), Stage::Metadata))))
+            }
+            Stage::Retained(broker, after) => self.own_retained(state, broker, after).await.map_err(Unavailable),
+            Stage::RetainedInHome(home, broker, after) => {
+                self.retained_in_home(state, home, broker, after).await.map_err(Unavailable)
+            }
+            Stage::Shard(group, from) => self.owners(state, pins, group, from).await,
+            Stage::Messages(group, from) => self.messages(state, feeds, pins, group, from).await,
+            Stage::Release => Ok((Vec::new(), None)),
+            Stage::Pinned(..) => Err(Unavailable("the position `after` has pins twice".to_owned())),
+        }
+    }
+
+    async fn own_retained(&self, state: &State, broker: BrokerId, after: Option<String>) -> Result<Found, String> {
+        if !self.retained.complete() {
+            return Err("this node is still copying retained messages from the others: try again later, or through another node".to_owned());
+        }
+        let (items, next) = read_retained(&self.retained, broker, after).await?;
+        let next = next.map(|(broker, after)| Stage::Retained(broker, after));
+        Ok((items.into_iter().map(Item::Retained).collect(), next.or(Some(after_retained(state, CellId::CLUSTER)))))
+    }
+
+    async fn owners(
+        &self,
+        state: &State,
+        pins: Option<&Pins>,
+        group: GroupId,
+        from: rookery_shard::Cursor,
+    ) -> Result<Found, BackupFailure> {
+        let Part { entries, next } = match pins.and_then(|pins| pins.of(group)) {
+            Some((node, pin)) => self.ask_holder(state, node, CopyPinnedOwners(pin, from)).await?,
+            None => {
+                let asked = self.consensus.propose(group, Command::Copy { from }.encode()).await;
+                let answer =
+                    asked.map_err(|why| Unavailable(format!("session shard {group} does not respond: {why}")))?;
+                Part::decode(&answer.outcome).map_err(|why| Unavailable(why.to_string()))?
+            }
+        };
         let next = match (next, next_shard(state, group)) {
             (Some(from), _) => Stage::Shard(group, from),
             (None, Some(shard)) => Stage::Shard(shard, rookery_shard::Cursor::START),
             (None, None) => Stage::Messages(GroupId(1), MessagesCursor::default()),
         };
         Ok((entries.into_iter().map(Item::Session).collect(), Some(next)))
+    }
+
+    async fn messages(
+        &self,
+        state: &State,
+        feeds: Option<&Feeds>,
+        pins: Option<&Pins>,
+        group: GroupId,
+        from: MessagesCursor,
+    ) -> Result<Found, BackupFailure> {
+        let (entries, next) = match (pins.and_then(|pins| pins.of(group)), feeds) {
+            (Some((node, pin)), _) => self.ask_holder(state, node, CopyPinnedMessages(pin, from)).await?,
+            (None, Some(feeds)) => feeds.copy_messages(group, from).await.map_err(Unavailable)?,
+            (None, None) => {
+                return Err(Unavailable(
+                    "this node does not serve yet: try again later, or through another node".to_owned(),
+                ));
+            }
+        };
+        let next_shard = next_shard(state, group).map(|shard| Stage::Messages(shard, MessagesCursor::default()));
+        let next = next.map(|from| Stage::Messages(group, from)).or(next_shard);
+        Ok((entries.into_iter().map(Item::Session).collect(), next))
     }
 
     async fn retained_in_home(
@@ -125,9 +208,13 @@ impl Backups {
 }
 
 /// A home without brokers is left out, so that a backup does not need its nodes.
-fn next_shard(state: &State, after: GroupId) -> Option<GroupId> {
+fn shards(state: &State) -> impl Iterator<Item = GroupId> {
     let cells = state.cells().filter(|cell| *cell == CellId::CLUSTER || state.has_brokers(*cell));
-    cells.flat_map(|cell| state.shards_of(cell)).find(|shard| *shard > after)
+    cells.flat_map(|cell| state.shards_of(cell))
+}
+
+fn next_shard(state: &State, after: GroupId) -> Option<GroupId> {
+    shards(state).find(|shard| *shard > after)
 }
 
 /// What follows the retained messages of a cell.
@@ -137,13 +224,6 @@ fn after_retained(state: &State, cell: CellId) -> Stage {
         Some(home) => Stage::RetainedInHome(home, BrokerId(0), None),
         None => Stage::Shard(GroupId(1), rookery_shard::Cursor::START),
     }
-}
-
-async fn messages(state: &State, feeds: Option<&Feeds>, group: GroupId, from: MessagesCursor) -> Result<Found, String> {
-    let feeds = feeds.ok_or("this node does not serve yet: try again later, or through another node")?;
-    let (entries, next) = feeds.copy_messages(group, from).await?;
-    let next_shard = next_shard(state, group).map(|shard| Stage::Messages(shard, MessagesCursor::default()));
-    Ok((entries.into_iter().map(Item::Session).collect(), next.map(|from| Stage::Messages(group, from)).or(next_shard)))
 }
 
 /// The cluster's certificate authority for the backup. Its key is decrypted with `from` and encrypted with `to`.

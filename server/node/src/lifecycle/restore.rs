@@ -134,8 +134,7 @@ pub fn check(backup: &Path) -> Result<Contents, BackupError> {
             Item::Retained(_) => contents.retained += 1,
             Item::Session(BackupEntry::Session { .. }) => contents.sessions += 1,
             Item::Authority { .. } => contents.has_authority = true,
-
-            Item::Metadata(_) | Item::Session(_) | Item::Queue(_) => {}
+            Item::Metadata(_) | Item::Session(_) | Item::Queue(_) | Item::Level(_) => {}
         }
     }
     Ok(contents)
@@ -215,7 +214,7 @@ fn fill(
             Item::Session(_) => waiting.put(&item.encode()).map_err(unwritten)?,
             Item::Retained(message) => messages.take(message).map_err(NodeError::Files)?,
             Item::Queue(session) => queues.take(session),
-            Item::Authority { .. } => {}
+            Item::Authority { .. } | Item::Level(_) => {}
         }
     }
     let mut waiting = waiting.finish().map_err(unwritten)?;
@@ -310,7 +309,7 @@ pub(super) async fn complete(
                     restore_sessions(groups, group, some).await?;
                 }
             }
-            Item::Retained(_) | Item::Queue(_) | Item::Authority { .. } => {}
+            Item::Retained(_) | Item::Queue(_) | Item::Authority { .. } | Item::Level(_) => {}
         }
     }
     finish_metadata(metadata, groups, RequestId(request.wrapping_add(1)), entries.rest()).await?;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use parking_lot::RwLock;
 use rookery_admin::api;
 use rookery_admin::api::{
-    BackupAsked, BackupPart, ClusterView, Crowding, Everywhere, Port, Protocol, Readiness, Service,
+    BackupAsked, BackupFailure, BackupPart, ClusterView, Crowding, Everywhere, Port, Protocol, Readiness, Service,
 };
 use rookery_admin::resources::tokens::actions::warning_of_expiry;
 use rookery_base::clock::SharedClock;
@@ -204,7 +204,7 @@ impl ClusterView for Admin {
         })
     }
 
-    fn backup(&self, asked: BackupAsked) -> BoxFuture<'_, Result<BackupPart, String>> {
+    fn backup(&self, asked: BackupAsked) -> BoxFuture<'_, Result<BackupPart, BackupFailure>> {
         Box::pin(async move {
             let cluster = self.cells.cluster();
             self.backups.part(&asked, cluster.feeds.get()).await

@@ -9,13 +9,15 @@ use rookery_base::blocking::spawn_blocking;
 use rookery_base::consensus::{Consensus as _, LogEnd};
 use rookery_base::ids::{CellId, GroupId};
 use rookery_cluster::control::await_everywhere;
+use rookery_cluster::feeds::{MessagesPart, PinError, PinId, Sources};
 use rookery_query::Handlers;
 use rookery_query::clients::HubCommand;
 use rookery_query::requests::{
-    AwaitApplied, AwaitServing, CopyMetadata, CopyRetained, History, HookStatus, IngestBacklog, LogEnds, Refusals,
-    RetainedPart, SetQueue,
+    AwaitApplied, AwaitServing, ChangePin, CopyMetadata, CopyPinnedMessages, CopyPinnedOwners, CopyRetained, History,
+    HookStatus, IngestBacklog, LogEnds, Refusals, RetainedPart, SetQueue,
 };
 use rookery_query::status::{IngestStatus, LinkStatus, NodeStatus, PushStatus};
+use rookery_shard::Part;
 use rookery_shard::worker_api::ClientsAsked;
 
 use super::admin::Admin;
@@ -47,6 +49,9 @@ pub fn handlers(admin: &Arc<Admin>) -> Handlers {
     table.add_numbered(cells, copy_metadata);
     table.add_numbered(cells, copy_retained);
     table.add_numbered(cells, set_queue);
+    table.add_numbered(admin, change_pin);
+    table.add_numbered(cells, copy_pinned_owners);
+    table.add_numbered(cells, copy_pinned_messages);
     table
 }
 
@@ -118,4 +123,28 @@ async fn set_queue(cells: Arc<Cells>, home: CellId, SetQueue { id, broker, as_of
     let view = services.metadata.view();
     let queue = view.queues_of(broker)?.iter().find(|queue| queue.id == id)?;
     services.feeds.get()?.set_queue(queue, view.applied()).await.then_some(())
+}
+
+fn replicas_for(cells: &Cells, pin: PinId) -> Option<Sources> {
+    Some(cells.get(pin.shard.cell())?.shards.sources())
+}
+
+async fn change_pin(admin: Arc<Admin>, _: CellId, ChangePin(pin, step): ChangePin) -> Option<Result<(), PinError>> {
+    Some(replicas_for(&admin.cells, pin)?.change_pin(&admin.backups.consensus, pin, step).await)
+}
+
+async fn copy_pinned_owners(
+    cells: Arc<Cells>,
+    _: CellId,
+    CopyPinnedOwners(pin, from): CopyPinnedOwners,
+) -> Option<Result<Part, PinError>> {
+    Some(replicas_for(&cells, pin)?.copy_pinned_owners(pin, from))
+}
+
+async fn copy_pinned_messages(
+    cells: Arc<Cells>,
+    _: CellId,
+    CopyPinnedMessages(pin, from): CopyPinnedMessages,
+) -> Option<Result<MessagesPart, PinError>> {
+    Some(replicas_for(&cells, pin)?.copy_pinned_messages(pin, from).await)
 }

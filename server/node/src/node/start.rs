@@ -233,6 +233,8 @@ impl Node {
             members: RwLock::default(),
             distances: peers.distances(),
             backups: Backups {
+                node: files.node,
+                clock: clock.clone(),
                 metadata: metadata.clone(),
                 queries: queries.clone(),
                 retained: stores.retained.clone(),

@@ -19,6 +19,7 @@ use rookery_edge::auth::Lifetime;
 use rookery_proto::admin::cluster_client::ClusterClient;
 use rookery_proto::admin::{BackupReply, BackupRequest};
 use rookery_telemetry::tell;
+use tonic::{Code, Response};
 
 use crate::cli::connect::{Api, ApiOptions};
 use crate::cli::terminal::progress;
@@ -33,6 +34,8 @@ const INCOMPLETE: &str = ".part";
 /// How long a running backup waits for a cluster that stops answering, and the pause between its tries.
 const PATIENCE: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_secs(1);
+/// How often a backup begins again after the cluster has interrupted it.
+const RESTARTS: usize = 2;
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// A failed scheduled backup is tried again after this time at the latest.
 const AGAIN: Duration = Duration::from_secs(300);
@@ -60,6 +63,19 @@ struct Written {
     bytes: u64,
     /// Nodes that were down.
     absent: BTreeSet<String>,
+}
+
+/// Why a backup has not ended.
+enum Stopped {
+    Failed(Failure),
+    /// The cluster cannot continue it, but a new one may succeed.
+    Interrupted(Failure),
+}
+
+impl From<Failure> for Stopped {
+    fn from(failure: Failure) -> Self {
+        Self::Failed(failure)
+    }
 }
 
 pub fn run(options: &ApiOptions, backup: &BackupOptions) -> Result<(), Failure> {
@@ -162,7 +178,7 @@ fn write(options: &ApiOptions, path: &Path) -> Result<Written, Failure> {
     // The process ID keeps two processes from writing to the same file.
     part.push(format!(".{}{INCOMPLETE}", std::process::id()));
     let part = PathBuf::from(part);
-    let written = fetch(options, &part, failed).and_then(|(written, file)| {
+    let written = with_restarts(|| fetch(options, &part, failed)).and_then(|(written, file)| {
         replace(&SystemDisk, &file, &part, path, &[]).map_err(|error| failed(error.into()))?;
         Ok(written)
     });
@@ -173,11 +189,23 @@ fn write(options: &ApiOptions, path: &Path) -> Result<Written, Failure> {
     written
 }
 
+fn with_restarts<T>(mut attempt: impl FnMut() -> Result<T, Stopped>) -> Result<T, Failure> {
+    let mut restarts = 0;
+    loop {
+        match attempt() {
+            Ok(done) => return Ok(done),
+            Err(Stopped::Interrupted(_)) if restarts < RESTARTS => restarts += 1,
+            Err(Stopped::Failed(failure) | Stopped::Interrupted(failure)) => return Err(failure),
+        }
+        tell("rookery: the cluster cannot continue this backup, so it begins again");
+    }
+}
+
 fn fetch(
     options: &ApiOptions,
     part: &Path,
     failed: impl Fn(BackupError) -> Failure,
-) -> Result<(Written, File), Failure> {
+) -> Result<(Written, File), Stopped> {
     let mut seal = [0; 32];
     SystemRng.fill(&mut seal);
     let at = SystemClock.wall();
@@ -208,11 +236,11 @@ fn fetch(
 
 /// [`next_part`] for all parts but the first. Waits for some time if the cluster does not answer, because a node may be
 /// restarting or a group may have no leader.
-fn further_part(options: &ApiOptions, seal: &[u8; 32], after: &[u8]) -> Result<BackupReply, Failure> {
+fn further_part(options: &ApiOptions, seal: &[u8; 32], after: &[u8]) -> Result<BackupReply, Stopped> {
     let begun = SystemClock.now();
     loop {
         match next_part(options, seal, after.to_vec()) {
-            Err(failure) if failure.may_pass() && SystemClock.now().since(begun) < PATIENCE => {
+            Err(Stopped::Failed(failure)) if failure.may_pass() && SystemClock.now().since(begun) < PATIENCE => {
                 std::thread::sleep(PAUSE);
             }
             reply => return reply,
@@ -222,17 +250,38 @@ fn further_part(options: &ApiOptions, seal: &[u8; 32], after: &[u8]) -> Result<B
 
 /// Finds the server for every part. With `--data-dir`, the token is valid only for some minutes, and a backup may take
 /// longer.
-fn next_part(options: &ApiOptions, seal: &[u8; 32], after: Vec<u8>) -> Result<BackupReply, Failure> {
+fn next_part(options: &ApiOptions, seal: &[u8; 32], after: Vec<u8>) -> Result<BackupReply, Stopped> {
     let message = BackupRequest { seal: seal.to_vec().into(), after: after.into() };
     Api::find(options)?.call(|via| {
         let message = message.clone();
-        async move { ClusterClient::new(via).max_decoding_message_size(MAX_PART_BYTES).backup(message).await }
-    })
+        async move {
+            match ClusterClient::new(via).max_decoding_message_size(MAX_PART_BYTES).backup(message).await {
+                Err(status) if status.code() == Code::FailedPrecondition => {
+                    Ok(Response::new(Err(Stopped::Interrupted(Failure::refused(status.message())))))
+                }
+                reply => Ok(reply?.map(Ok)),
+            }
+        }
+    })?
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_an_interrupted_backup_begins_again_and_not_for_ever() {
+        let attempts = |stopped: fn(Failure) -> Stopped| {
+            let mut attempts = 0;
+            let result: Result<(), _> = with_restarts(|| {
+                attempts += 1;
+                Err(stopped(Failure::refused("no")))
+            });
+            assert_eq!(result, Err(Failure::refused("no")));
+            attempts
+        };
+        assert_eq!([attempts(Stopped::Failed), attempts(Stopped::Interrupted)], [1, 1 + RESTARTS]);
+    }
 
     #[test]
     fn only_the_oldest_backups_go() {

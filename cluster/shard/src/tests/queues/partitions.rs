@@ -7,7 +7,7 @@ use rookery_base::topics::NamedQueue;
 use super::*;
 use crate::worker_api::Home;
 
-fn jobs(partitions: u16, keep_s: u32, partition_bytes: u64) -> NamedQueue {
+pub(super) fn jobs(partitions: u16, keep_s: u32, partition_bytes: u64) -> NamedQueue {
     let (id, name, filter, created_on) = (NamedQueueId(9), "jobs".into(), "t/#".into(), UnixMillis(0));
     NamedQueue {
         id,
@@ -25,7 +25,7 @@ fn jobs(partitions: u16, keep_s: u32, partition_bytes: u64) -> NamedQueue {
 }
 
 impl Shard {
-    fn set(&mut self, queue: &NamedQueue) -> Vec<ClaimKey> {
+    pub(super) fn set(&mut self, queue: &NamedQueue) -> Vec<ClaimKey> {
         let keys = Vec::from_iter(queue.partition_keys().map(|client| ClaimKey { broker: BROKER, client }));
         for key in &keys {
             let outcome = self.apply(&Command::Partition(key.clone(), PartitionTerms::of(queue, LogIndex(0))).encode());

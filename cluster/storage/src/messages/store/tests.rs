@@ -461,3 +461,25 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn pinned_messages_stay_until_their_pin_is_dropped() {
+    let disk = MemDisk::new(1);
+    let (store, mut model) = (Arc::new(open(&disk)), Model::default());
+    model.publish(&store, [1, 2], 100);
+    model.snapshot(&store);
+    model.publish(&store, [1, 2], 100);
+    let pinned = model.clone();
+    let pin = store.pin(pinned.retention().needed);
+    model.finish(1, 2);
+    model.finish(2, 2);
+    model.snapshot(&store);
+    free_space(&store).unwrap();
+    assert!(pinned.is_in(&store), "one message of each queue was in a file, and one in memory");
+
+    let revision = store.revision();
+    drop(pin);
+    assert_ne!(store.revision(), revision, "the upkeep frees space only after a new revision");
+    free_space(&store).unwrap();
+    assert_eq!(store.on_disk(), (0, 0));
+}

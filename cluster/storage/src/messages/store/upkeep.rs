@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use super::MessageStore;
 use super::folder::File;
+use super::pin::kept_with;
 use crate::messages::file::Directory;
 use crate::messages::keys::Keys;
 use crate::messages::recent::Recent;
@@ -15,14 +16,13 @@ use crate::messages::rewrite::{Source, Usage, plan, rewrite};
 impl MessageStore {
     /// The rewrites that are worth their cost now, each as the numbers of its files.
     pub fn plan_rewrites(&self) -> Vec<Vec<u64>> {
-        let (files, retention) = {
+        let (files, retention, pins) = {
             let state = self.state.lock();
-            (Vec::from_iter(state.files.values().cloned()), state.retention.clone())
+            (Vec::from_iter(state.files.values().cloned()), state.retention.clone(), state.pins.clone())
         };
-        let usage = |File { directory, .. }: &File| Usage {
-            all: directory.bytes(),
-            kept: directory.bytes_among(&retention.kept),
-        };
+        let kept = kept_with(&retention, &pins);
+        let usage =
+            |File { directory, .. }: &File| Usage { all: directory.bytes(), kept: directory.bytes_among(&kept) };
         let steps = plan(&files.iter().map(|file| usage(file)).collect::<Vec<_>>());
         steps.into_iter().map(|step| step.into_iter().map(|at| files[at].number).collect()).collect()
     }
@@ -48,15 +48,20 @@ impl MessageStore {
     }
 
     fn replace(&self, numbers: &[u64], also_if_intact: bool) -> io::Result<u64> {
-        let (files, retention) = {
+        let (files, retention, pins) = {
             let state = self.state.lock();
-            (Vec::from_iter(numbers.iter().filter_map(|it| state.files.get(it).cloned())), state.retention.clone())
+            (
+                Vec::from_iter(numbers.iter().filter_map(|it| state.files.get(it).cloned())),
+                state.retention.clone(),
+                state.pins.clone(),
+            )
         };
-        let is_needed = |file: &&Arc<File>| file.directory.among(&retention.kept).next().is_some();
+        let kept = kept_with(&retention, &pins);
+        let is_needed = |file: &&Arc<File>| file.directory.among(&kept).next().is_some();
         let needed: Vec<&File> = files.iter().filter(is_needed).map(Arc::as_ref).collect();
         let sources = needed.iter().map(|file| self.source(file)).collect::<io::Result<Vec<_>>>()?;
         let read = sources.iter().map(|source| source.content.len() as u64).sum();
-        let rewritten = rewrite(self.group, &sources, &retention.kept);
+        let rewritten = rewrite(self.group, &sources, &kept);
         if rewritten.damaged.is_empty() && !also_if_intact {
             return Ok(read);
         }

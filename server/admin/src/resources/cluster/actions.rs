@@ -31,7 +31,9 @@ pub use self::maintenance::{drain_node, undrain_node, update};
 pub use self::recovery::recover_shards;
 pub use self::removal::remove_node;
 use crate::api::health::Seen;
-use crate::api::{Access, ApiError, ApiErrorKind, ApiResult, BackupAsked, BackupPart, Call, Caller, rfc3339};
+use crate::api::{
+    Access, ApiError, ApiErrorKind, ApiResult, BackupAsked, BackupFailure, BackupPart, Call, Caller, rfc3339,
+};
 use crate::resources::tokens::actions::{made_before, warning_of_expiry};
 
 const OPERATOR: Access = Access::ADMIN.of_cluster();
@@ -139,8 +141,10 @@ pub async fn backup(call: Call, r: admin::BackupRequest) -> ApiResult<admin::Bac
         r.after
     };
     let part = caller.cluster.backup(BackupAsked { seal, after }).await;
-    let BackupPart { cluster, shards, items, mut next } =
-        part.map_err(|why| ApiError::new(ApiErrorKind::Unavailable, why))?;
+    let BackupPart { cluster, shards, items, mut next } = part.map_err(|failure| match failure {
+        BackupFailure::Unavailable(why) => ApiError::new(ApiErrorKind::Unavailable, why),
+        BackupFailure::Interrupted(why) => ApiError::new(ApiErrorKind::Changed, why),
+    })?;
     if !next.is_empty() {
         next = caller.sealer_for(&caller.state).seal(&purpose, &next, caller.rng.as_ref()).into();
     }
