@@ -109,7 +109,8 @@ impl Entry {
             | Self::Stored { .. }
             | Self::GrantedToken { .. }
             | Self::Audited { .. } => Level::ACCESS_CONTROL,
-            Self::Broker(broker) => broker.settings.limits.level().max(Level::BACKUPS),
+            // A new cluster is restored at `QUEUE_IMPORT`, whatever the level of the old one was.
+            Self::Broker(broker) => broker.settings.limits.level().clamp(Level::BACKUPS, Level::QUEUE_IMPORT),
             Self::Rules(_) => Level::HOOKS_AND_LOGINS,
             Self::Push(_) => Level::PUSH_SUBSCRIPTIONS,
             Self::Hub(_) => Level::INGESTS_AND_HUBS,

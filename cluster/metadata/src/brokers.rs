@@ -137,7 +137,7 @@ pub(super) fn create(
     settings: &BrokerSettings,
     keys: &[NewKey],
 ) -> Answer {
-    check(settings)?;
+    check(settings, state.level)?;
     // Not in `check`: after a restore or a lost key, rules that fail these checks must not block other changes.
     settings.hook.check()?;
     settings.client_auth.iter().try_for_each(|auth| auth.check())?;
@@ -178,7 +178,7 @@ pub(super) fn change(state: &mut State, cx: Cx, id: BrokerId, patch: &BrokerPatc
     let mut broker = existing(state, id)?.as_ref().clone();
     patch.clone().apply_to(&mut broker)?;
     if let Some(preset) = patch.preset {
-        broker.settings.limits = BrokerLimits::of(preset);
+        broker.settings.limits = BrokerLimits::of_level(preset, state.level);
     }
     broker.settings.limits = broker.settings.limits.clone().with(limits)?;
     replace(state, cx, broker)
@@ -188,7 +188,9 @@ pub(super) fn change(state: &mut State, cx: Cx, id: BrokerId, patch: &BrokerPatc
 fn replace(state: &mut State, cx: Cx, mut broker: Broker) -> Answer {
     let id = broker.id;
     let old = existing(state, id)?.clone();
-    check(&broker.settings)?;
+    // A restored broker has the limits of its old cluster before the new one has reached that level.
+    let level = if old.settings.limits.has_default_queue() { Level::DISK_SIZED_QUEUES } else { state.level };
+    check(&broker.settings, level)?;
     let (from, to) = ((old.namespace, old.name.clone()), (old.namespace, broker.name.clone()));
     if from != to && state.index.brokers.contains_key(&to) {
         return Err(Refused::exists(format!("broker {} already exists in the namespace", to.1)));
@@ -302,9 +304,9 @@ pub(super) fn existing(state: &State, id: BrokerId) -> Result<&Arc<Broker>, Refu
     state.broker(id).ok_or_else(|| Refused::not_found(format!("there is no broker {id}")))
 }
 
-fn check(settings: &BrokerSettings) -> Result<(), Refused> {
+fn check(settings: &BrokerSettings, level: Level) -> Result<(), Refused> {
     check_description(&settings.description)?;
-    settings.limits.check()?;
+    settings.limits.check(level)?;
     settings.home.iter().try_for_each(BrokerHome::check)?;
     if settings.expiration.is_some_and(|s| s == 0 || s > MAX_EXPIRATION_S) {
         return Err(Refused::invalid(format!("a broker's expiration is from 1 to {MAX_EXPIRATION_S} seconds")));

@@ -3,7 +3,7 @@
 mod by_name;
 
 use rookery_base::level::Level;
-use rookery_base::limits::{MAX_PACKET_BYTES, USUAL_PACKET_BYTES, WhenFull};
+use rookery_base::limits::{MAX_PACKET_BYTES, QUEUED_BYTES, USUAL_PACKET_BYTES, WhenFull};
 use rookery_base::topics::ShareStrategy;
 use serde::{Deserialize, Serialize};
 
@@ -17,6 +17,26 @@ pub const MAX_CLIENT_ID_BYTES: u16 = 1024;
 pub const MIN_PACKET_BYTES: u32 = 8 << 10;
 /// Namespaces per account, and brokers per namespace, that Cloudflare published for its beta.
 const BETA_NAMESPACES_AND_BROKERS: u32 = 3;
+
+/// What waits in memory for one client if `queue_messages` or `queue_bytes` is 0.
+const MEMORY_QUEUE: QueueRoom = QueueRoom { messages: 10_000, bytes: 16 << 20 };
+
+/// What one or more queues may hold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct QueueRoom {
+    /// Messages.
+    pub messages: u64,
+    /// Bytes of their topics and contents.
+    pub bytes: u64,
+}
+
+impl QueueRoom {
+    /// Replaces each 0 by the value in `default`.
+    fn or(self, default: Self) -> Self {
+        let or = |limit, default| if limit == 0 { default } else { limit };
+        Self { messages: or(self.messages, default.messages), bytes: or(self.bytes, default.bytes) }
+    }
+}
 
 /// A named set of limits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -91,9 +111,9 @@ by_name::limits! {
         pub packets_per_s: u32,
         /// Bytes that a client may send per second. The socket is read no faster. 0: no limit.
         pub bytes_per_s: u32,
-        /// QoS 1 and 2 messages that may wait for one session. Not 0.
+        /// QoS 1 and 2 messages that may wait for one session. 0: half of `queued_messages`, or 10,000 in memory.
         pub queue_messages: u32,
-        /// Bytes that may wait for one session. Not 0.
+        /// Bytes that may wait for one session. 0: half of `queued_bytes`, or 16 MiB in memory.
         pub queue_bytes: u64,
         /// Subscriptions of one client. 0: no limit.
         pub subscriptions_per_client: u32,
@@ -147,10 +167,44 @@ by_name::limits! {
 impl BrokerLimits {
     /// The limits of a preset.
     pub fn of(preset: Preset) -> Self {
+        Self::of_level(preset, Level::LATEST)
+    }
+
+    /// The limits that a preset means in a cluster at `level`.
+    pub fn of_level(preset: Preset, level: Level) -> Self {
         match preset {
-            Preset::Standard => Self::standard(),
+            Preset::Standard if level < Level::DISK_SIZED_QUEUES => Self::first_standard(),
+            Preset::Standard => {
+                Self { queue_messages: 0, queue_bytes: 0, subscriptions_per_client: 10_000, ..Self::first_standard() }
+            }
             Preset::Beta => Self::beta(),
         }
+    }
+
+    /// What all queues of the broker may hold together.
+    pub fn all_queues(&self) -> QueueRoom {
+        let set = QueueRoom { messages: self.queued_messages, bytes: self.queued_bytes };
+        set.or(QueueRoom { messages: u64::MAX, bytes: QUEUED_BYTES })
+    }
+
+    /// What one queue in a shard may hold. By default it leaves half of the broker's room to the other queues.
+    pub fn persistent_queue(&self) -> QueueRoom {
+        let QueueRoom { messages, bytes } = self.all_queues();
+        self.one_queue().or(QueueRoom { messages: messages.div_ceil(2), bytes: bytes.div_ceil(2) })
+    }
+
+    /// What may wait in memory for one client.
+    pub fn memory_queue(&self) -> QueueRoom {
+        self.one_queue().or(MEMORY_QUEUE)
+    }
+
+    /// Whether a limit of one queue is 0, which needs [`Level::DISK_SIZED_QUEUES`].
+    pub(super) fn has_default_queue(&self) -> bool {
+        self.queue_messages == 0 || self.queue_bytes == 0
+    }
+
+    fn one_queue(&self) -> QueueRoom {
+        QueueRoom { messages: self.queue_messages.into(), bytes: self.queue_bytes }
     }
 
     /// Changes some limits, by name and in order.
@@ -192,7 +246,8 @@ impl BrokerLimits {
         }
     }
 
-    fn standard() -> Self {
+    /// The preset `standard` of the first levels. Commands in stored logs mean these values, so they never change.
+    fn first_standard() -> Self {
         Self {
             packet_bytes: USUAL_PACKET_BYTES as u32,
             client_id_bytes: MAX_CLIENT_ID_BYTES,
@@ -255,12 +310,12 @@ impl BrokerLimits {
             user_properties: false,
             wills: false,
             username_is_client_id: true,
-            ..Self::standard()
+            ..Self::first_standard()
         }
     }
 
-    /// Refuses values that no broker may have.
-    pub(super) fn check(&self) -> Result<(), Refused> {
+    /// Refuses values that no broker may have in a cluster at `level`.
+    pub(super) fn check(&self, level: Level) -> Result<(), Refused> {
         let packet = MIN_PACKET_BYTES..=MAX_PACKET_BYTES as u32;
         if !packet.contains(&self.packet_bytes) {
             let (least, most) = (packet.start(), packet.end());
@@ -270,7 +325,11 @@ impl BrokerLimits {
             return Err(Refused::invalid(format!("client_id_bytes must be from 1 to {MAX_CLIENT_ID_BYTES}")));
         }
         let windows = [self.receive_maximum, self.inflight_maximum, self.topic_bytes];
-        if windows.contains(&0) || self.queue_messages == 0 || self.queue_bytes == 0 {
+        if level >= Level::DISK_SIZED_QUEUES {
+            if windows.contains(&0) {
+                return Err(Refused::invalid("receive_maximum, inflight_maximum and topic_bytes must not be 0"));
+            }
+        } else if windows.contains(&0) || self.has_default_queue() {
             return Err(Refused::invalid(
                 "receive_maximum, inflight_maximum, topic_bytes, queue_messages and queue_bytes must not be 0",
             ));
@@ -286,8 +345,9 @@ impl BrokerLimits {
 }
 
 impl Default for BrokerLimits {
+    /// The limits of a new hub.
     fn default() -> Self {
-        Self::standard()
+        Self::first_standard()
     }
 }
 
@@ -298,12 +358,12 @@ mod tests {
     #[test]
     fn presets_are_valid_and_nonsense_is_not() {
         for preset in [Preset::Standard, Preset::Beta] {
-            assert_eq!(BrokerLimits::of(preset).check(), Ok(()));
+            assert_eq!(BrokerLimits::of(preset).check(Level::LATEST), Ok(()));
         }
         let bad = |change: fn(&mut BrokerLimits)| {
             let mut limits = BrokerLimits::default();
             change(&mut limits);
-            limits.check().is_err()
+            limits.check(Level::QUEUES_IN_USE).is_err()
         };
         assert!(bad(|l| l.packet_bytes = MAX_PACKET_BYTES as u32 + 1));
         assert!(bad(|l| l.packet_bytes = 0));
@@ -316,9 +376,23 @@ mod tests {
     }
 
     #[test]
+    fn by_default_a_weekend_fits_into_a_persistent_queue_and_not_into_memory() {
+        let limits = BrokerLimits::of(Preset::Standard);
+        let weekend = 72 * 3600 * 100;
+        let room = limits.persistent_queue();
+        assert!(room.messages >= weekend && room.bytes >= weekend * 300, "{room:?}");
+        assert_eq!(limits.memory_queue(), BrokerLimits::default().memory_queue());
+
+        let smaller = BrokerLimits { queued_messages: 1000, queued_bytes: 1 << 20, ..limits };
+        assert_eq!(smaller.persistent_queue(), QueueRoom { messages: 500, bytes: 1 << 19 });
+        let set = BrokerLimits { queue_messages: 50_000, queue_bytes: 1 << 30, ..smaller };
+        assert_eq!([set.persistent_queue(), set.memory_queue()], [QueueRoom { messages: 50_000, bytes: 1 << 30 }; 2]);
+    }
+
+    #[test]
     fn limits_are_set_by_name() {
         let beta = BrokerLimits::beta();
-        let mut copied = BrokerLimits::standard();
+        let mut copied = BrokerLimits::of(Preset::Standard);
         for LimitEntry { key, value, .. } in beta.entries() {
             copied.set(key, value).unwrap();
         }

@@ -50,7 +50,6 @@ use self::appender::Appender;
 pub use self::inspect::{MessagesCursor, MessagesPart, copy_messages, with_dates};
 use self::link::Link;
 pub use self::pins::{PinError, PinId, PinStep};
-use self::pressure::Pressure;
 pub use self::pressure::{BrokerQueueLimits, DiskFill};
 use self::pressure::{Disks, Pressure};
 pub use self::replica::{OnApplied, Replica, Sources};

@@ -22,7 +22,7 @@ const SUBSCRIBE_WINDOW: usize = 4;
 const MODERATE: usize = 240;
 /// How many retained topics each client overwrites in turn.
 const TOPICS: u64 = 100;
-/// The default limits of a queue. A full queue drops messages that are acknowledged.
+/// A queue holds at least this much by default, in any release. A full queue drops messages that are acknowledged.
 const QUEUE_MESSAGES: usize = 10_000;
 const QUEUE_BYTES: usize = 16 << 20;
 /// More than a queue counts for a message besides its payload.

@@ -91,3 +91,18 @@ fn what_lacks_its_owner_is_passed_over() {
     let new = restored(&[orphans]);
     assert_eq!((new.state.namespaces().count(), new.state.brokers().count()), (0, 0));
 }
+
+#[test]
+fn limits_of_the_last_level_are_restored_at_the_level_of_a_restore() {
+    let mut old = Log::with_broker();
+    old.done(CommandBody::RaiseLevel { to: Level::LATEST });
+    let patch = BrokerPatch { preset: Some(Preset::Standard), ..<_>::default() };
+    old.done(CommandBody::ChangeBroker { id: BROKER, patch, limits: vec![("strict_receive_maximum".into(), 1)] });
+    let mut new = Log::default();
+    new.done(CommandBody::RaiseLevel { to: Level::QUEUE_IMPORT });
+    parts(&old.state).into_iter().for_each(|entries| new.done(CommandBody::Restore { entries }));
+    let limits = |log: &Log| log.state.broker(BROKER).unwrap().settings.limits.clone();
+    assert_eq!(limits(&new), limits(&old));
+    // Its level rises only some seconds after it has begun to serve.
+    new.done(CommandBody::ChangeBroker { id: BROKER, patch: <_>::default(), limits: vec![("retain".into(), 0)] });
+}

@@ -102,6 +102,26 @@ fn limits_are_changed_one_by_one() {
     assert_eq!(restored.broker(BROKER).unwrap().settings.limits, limits(&log));
 }
 
+#[test]
+fn the_standard_preset_changes_with_the_level_and_a_stored_broker_does_not() {
+    let mut log = Log::with_broker();
+    let limits = |log: &Log| {
+        let limits = &log.state.broker(BROKER).unwrap().settings.limits;
+        (limits.queue_messages, limits.queue_bytes, limits.subscriptions_per_client)
+    };
+    let change =
+        |preset, limits| Body::ChangeBroker { id: BROKER, patch: BrokerPatch { preset, ..<_>::default() }, limits };
+    log.done(Body::RaiseLevel { to: Level::QUEUES_IN_USE });
+    log.done(change(Some(Preset::Standard), Vec::new()));
+    assert_eq!(log.refused(change(None, vec![("queue_bytes".into(), 0)])), Invalid);
+    log.done(Body::RaiseLevel { to: Level::DISK_SIZED_QUEUES });
+    assert_eq!(limits(&log), (10_000, 16 << 20, 1000));
+    log.done(change(Some(Preset::Standard), Vec::new()));
+    assert_eq!(limits(&log), (0, 0, 10_000));
+    log.done(change(Some(Preset::Beta), Vec::new()));
+    assert_eq!(limits(&log), (10_000, 16 << 20, 1000));
+}
+
 /// The rows "Namespaces per Account" and "Brokers per Namespace" of the beta's limits.
 #[test]
 fn the_beta_has_three_namespaces_and_three_brokers() {

@@ -47,8 +47,8 @@ fn settings(limits: &BrokerLimits) -> Settings {
         keep_alive_maximum: limits.keep_alive_max_s,
         keep_alive_minimum: limits.keep_alive_min_s,
         max_client_id: usize::from(limits.client_id_bytes),
-        queue_messages: limits.queue_messages as usize,
-        queue_bytes: usize::try_from(limits.queue_bytes).unwrap_or(usize::MAX),
+        queue_messages: limits.memory_queue().messages as usize,
+        queue_bytes: usize::try_from(limits.memory_queue().bytes).unwrap_or(usize::MAX),
         max_subscriptions: match limits.subscriptions_per_client {
             0 => usize::MAX,
             most => most as usize,

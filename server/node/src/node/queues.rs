@@ -8,11 +8,10 @@ use rookery_base::clock::UnixMillis;
 use rookery_base::consensus::BoxFuture;
 use rookery_base::disk::SharedDisk;
 use rookery_base::ids::{BrokerId, GroupId, LogIndex, SessionId};
-use rookery_base::limits::QUEUED_BYTES;
 use rookery_base::topics::NamedQueue;
 use rookery_cluster::claims::Claims;
 use rookery_cluster::feeds::{BrokerQueueLimits, DiskFill, FeedsHost};
-use rookery_metadata::Metadata;
+use rookery_metadata::{Metadata, QueueRoom};
 use rookery_shard::{QueueLimits, QueueSize};
 use rookery_storage::retained::Lag;
 use rookery_storage::retained::store::Store;
@@ -33,15 +32,12 @@ impl FeedsHost for QueueHost {
     fn limits(&self, broker: BrokerId) -> BrokerQueueLimits {
         let view = self.metadata.view();
         let Some(limits) = view.broker(broker).map(|broker| &broker.settings.limits) else { return <_>::default() };
-        let most = QueueSize { messages: limits.queue_messages.into(), bytes: limits.queue_bytes };
-        let or = |limit: u64, otherwise: u64| if limit == 0 { otherwise } else { limit };
+        let size = |QueueRoom { messages, bytes }| QueueSize { messages, bytes };
+        let most = size(limits.persistent_queue());
         BrokerQueueLimits {
             each: QueueLimits { most, age: limits.queue_age_s, when_full: limits.queue_full },
             session_expiry: Some(limits.session_expiry_max_s),
-            total: QueueSize {
-                messages: or(limits.queued_messages, u64::MAX),
-                bytes: or(limits.queued_bytes, QUEUED_BYTES),
-            },
+            total: size(limits.all_queues()),
         }
     }
 

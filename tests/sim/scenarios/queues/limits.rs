@@ -62,7 +62,7 @@ fn a_full_queue_refuses_publishes_until_it_has_room_if_its_broker_says_so() {
 #[test]
 #[ignore = "cluster: a further scenario"]
 fn absent_clients_that_fill_the_brokers_queues_do_not_stop_a_connected_one() {
-    limited(&[("queued_messages", "16")], |s| {
+    limited(&[("queued_messages", "16"), ("queue_messages", "100")], |s| {
         s.away("kay", A, AtLeastOnce);
         let publisher = s.up("ann", B);
         let kept = s.many(publisher, 16);

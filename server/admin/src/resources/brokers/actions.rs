@@ -39,7 +39,7 @@ pub async fn create(call: Call, r: admin::CreateBrokerRequest) -> ApiResult<admi
     let mut settings = BrokerSettings {
         description: r.description,
         expiration: expiration.and_then(seconds),
-        limits: BrokerLimits::of(preset).with(&limits)?,
+        limits: BrokerLimits::of_level(preset, caller.state.level()).with(&limits)?,
         on_publish: checked_url(&caller, &r.on_publish_url)?,
         preset,
         home,

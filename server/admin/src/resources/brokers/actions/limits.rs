@@ -45,11 +45,9 @@ fn range(key: &str) -> RangeInclusive<u64> {
         "username_bytes" | "topic_slashes" | "topic_alias_maximum" | "keep_alive_min_s" | "keep_alive_max_s" => {
             0..=u16::MAX.into()
         }
-        "queue_messages" => 1..=u32::MAX.into(),
-        "queue_bytes" => 1..=i64::MAX as u64,
         "retained_messages" => 0..=RETAINED_MESSAGES as u64,
         "retained_bytes" => 0..=RETAINED_BYTES as u64,
-        "session_filter_bytes" | "queued_messages" | "queued_bytes" => 0..=i64::MAX as u64,
+        "session_filter_bytes" | "queue_bytes" | "queued_messages" | "queued_bytes" => 0..=i64::MAX as u64,
         "max_qos" => 0..=2,
         _ => 0..=u32::MAX.into(),
     }
