@@ -73,7 +73,8 @@ pub enum Item {
         /// Its private key, encrypted like the keys of the brokers.
         sealed_key: Bytes,
     },
-    /// The cluster's level, from level 14 on. An earlier release refuses the backup, because it would misread some values.
+    /// The cluster's level, from level 14 on. An earlier release refuses the backup, because it would misread some
+    /// values.
     Level(Level),
 }
 

@@ -14,7 +14,8 @@ use crate::{ClaimKey, Machine, Observer, Queue, QueueSpan, ShardState};
 #[derive(Debug)]
 pub struct PinnedMessages {
     keys: Keys,
-    /// The owner of each queue with such a message, and the position after its last one. The queue may end before it is copied.
+    /// The owner of each queue with such a message, and the position after its last one. The queue may end before it
+    /// is copied.
     queues: BTreeMap<QueueId, (ClaimKey, u64)>,
 }
 
@@ -72,8 +73,8 @@ impl PinnedMessages {
         part
     }
 
-    /// The first messages from `from` on that are pinned or wait now. Those that wait are needed too: the queue in which
-    /// one was pinned may have ended before its owner was copied.
+    /// The first messages from `from` on that are pinned or wait now. Those that wait are needed too: the queue in
+    /// which one was pinned may have ended before its owner was copied.
     pub fn next_span<O: Observer>(&self, machine: &Machine<O>, from: Key) -> Option<QueueSpan> {
         let Some(pinned) = self.pinned_span(from) else { return machine.next_stored_span(from) };
         // Without this bound, each pinned queue would cost a search through all later queues that are empty now.

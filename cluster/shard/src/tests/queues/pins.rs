@@ -90,7 +90,8 @@ proptest! {
     fn a_backup_has_each_message_however_it_moves(
         moves in proptest::collection::vec(proptest::collection::vec((0..4_usize, 0..4_usize), 0..5), 0..12),
     ) {
-        let (mut world, mut moves) = (Movers { shards: [Shard::new(), Shard::new()], clients: Vec::new() }, moves.into_iter());
+        let mut world = Movers { shards: [Shard::new(), Shard::new()], clients: Vec::new() };
+        let mut moves = moves.into_iter();
         for number in 0..4 {
             let (shard, name) = (&mut world.shards[number / 2], number.to_string());
             world.clients.push(shard.subscriber(&name, &[(&name, 1)]));
