@@ -14,7 +14,7 @@ use rookery_shard::{Cursor, Part, PinnedMessages};
 use rookery_storage::messages::StorePin;
 use serde::{Deserialize, Serialize};
 
-use super::inspect::{MessagesCursor, MessagesPart, copy_messages};
+use super::inspect::{MessagesCursor, MessagesPart, copy_messages, with_dates};
 use super::replica::{Replica, Sources};
 
 /// The pins of one replica. A further one replaces the pin that was used longest ago.
@@ -154,9 +154,11 @@ impl Sources {
     /// The pin is gone, or a message cannot be read now.
     pub async fn copy_pinned_messages(&self, id: PinId, cursor: MessagesCursor) -> Result<MessagesPart, PinError> {
         let (replica, pinned) = self.pinned(id)?;
+        let lag = self.lag(id.shard);
         blocking(move || {
             let next_span = |from| pinned.next_span(&replica.machine.lock(), from);
-            copy_messages(&replica.source.store, next_span, cursor).map_err(PinError::Unavailable)
+            let part = copy_messages(&replica.source.store, next_span, cursor).map_err(PinError::Unavailable)?;
+            Ok(with_dates(part, lag))
         })
         .await
     }
