@@ -27,9 +27,9 @@ use crate::cli::commands::clients::trace;
 use crate::cli::commands::ingest::datagen;
 use crate::cli::commands::messages::{publish, retained, subscribe};
 use crate::cli::commands::{
-    accounts as account, audit, bench, brokers as broker, changes, clients as client, cluster, config, console, dev,
-    health, hubs as hub, imports as import, ingest, links as link, namespaces as namespace, push, queues as queue,
-    serve, tokens as token, traffic, users as user,
+    accounts as account, audit, backlogs as backlog, bench, brokers as broker, changes, clients as client, cluster,
+    config, console, dev, health, hubs as hub, imports as import, ingest, links as link, namespaces as namespace, push,
+    queues as queue, serve, tokens as token, traffic, users as user,
 };
 
 /// A clustered MQTT pub/sub service that you run yourself.
@@ -68,6 +68,8 @@ enum Command {
     Push(WithApi<push::PushCommand>),
     /// Manage queues, which store messages for consumers and for replay.
     Queue(WithApi<queue::QueueCommand>),
+    /// List, show and remove the messages that wait in a queue, or for a client, a push subscription or a bridge.
+    Backlog(WithApi<backlog::BacklogCommand>),
     /// Manage bridges, which forward messages to and from other brokers.
     Link(WithApi<link::LinkCommand>),
     /// Manage ingests, which deliver what devices send to S3 or a directory, as segments and Parquet.
@@ -164,6 +166,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Command::Push(with) => push::run(&Api::find(&with.api)?, with.command),
         Command::Link(with) => link::run(&Api::find(&with.api)?, with.command),
         Command::Queue(with) => queue::run(&Api::find(&with.api)?, with.command),
+        Command::Backlog(with) => backlog::run(&Api::find(&with.api)?, with.command),
         Command::Ingest(with) => ingest::run(&with.api, with.command),
         Command::Datagen(command) => datagen::run(&command),
         Command::Trace(command) => trace::run(command),

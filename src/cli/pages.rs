@@ -24,6 +24,11 @@ pub(crate) struct Paging {
 }
 
 impl Paging {
+    /// Shows at most so many rows, unless the user has chosen a limit.
+    pub(crate) fn or_limit(self, limit: u32) -> Self {
+        Self { limit: self.limit.or(Some(limit)), ..self }
+    }
+
     /// The rows. `fetch` gets a position and a number of rows, and returns such a page with the next position.
     pub(crate) fn read<T>(
         &self,

@@ -27,6 +27,7 @@ fn reason(fate: Fate) -> Option<DropReason> {
         Fate::SessionEnded => DropReason::Subscriber(Dropped::SessionEnded),
         Fate::NoMember => DropReason::NoShareMember,
         Fate::MemberEnded => DropReason::ShareUnfinished,
+        Fate::Removed => DropReason::Removed,
     })
 }
 

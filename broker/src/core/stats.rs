@@ -43,6 +43,8 @@ pub enum DropReason {
     QueuesFull,
     /// It is not retained, because a disk is nearly full.
     DiskFull,
+    /// An administrator has removed it from its queue.
+    Removed,
 }
 
 impl DropReason {
@@ -72,6 +74,7 @@ impl DropReason {
             Self::Displaced => "displaced",
             Self::QueuesFull => "queues_full",
             Self::DiskFull => "disk_full",
+            Self::Removed => "removed",
         }
     }
 }

@@ -263,7 +263,7 @@ impl CommandBody {
             Self::Push(_) => Level::PUSH_SUBSCRIPTIONS,
             Self::Ingest(_) => Level::INGESTS_AND_HUBS,
             Self::Hub(_) => Level::INGESTS_AND_HUBS,
-            Self::Queue(_) => Level::NAMED_QUEUES,
+            Self::Queue(change) => change.level(),
             Self::Access(..) => Level::IDENTITIES,
             Self::Link(_) => Level::LINKS,
             Self::Maintenance(Maintenance::StopCounting(_) | Maintenance::CountAgain(_)) => {

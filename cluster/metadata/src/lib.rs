@@ -99,7 +99,7 @@ pub use pushes::{
     MAX_PUSHES, MAX_PUSHES_OF_ACCOUNT, MAX_PUSHES_OF_BROKER, PUSH_ATTEMPTS, Push, PushChange, PushPatch, PushTarget,
     is_push_client_id,
 };
-pub use queues::{PARTITION_BYTES, QueueChange};
+pub use queues::{MAX_ACK_TIMEOUT_S, MAX_DELIVERIES, PARTITION_BYTES, QueueChange, QueuePatch};
 pub use recovery::RecoveryStep;
 pub use replicated::MetadataMachine;
 pub use revisions::{MAX_REVISIONS, RevisedKind, Revision, RevisionEvent};

@@ -4,6 +4,8 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use rookery_base::ids::{BrokerId, NamedQueueId};
+use rookery_base::level::Level;
+use rookery_base::limits::WhenFull;
 use rookery_base::topics::{MAX_PARTITIONS, NamedQueue, QueueFilter, QueueOptions};
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +23,10 @@ const MAX_OF_BROKER: usize = 64;
 const SHARED: SharedLimit = SharedLimit { what: "queues", account: 512, cluster: 2048 };
 /// Bytes that a partition may be given.
 pub const PARTITION_BYTES: RangeInclusive<u64> = 1 << 10..=1 << 40;
+/// Longest acknowledgement timeout, seconds.
+pub const MAX_ACK_TIMEOUT_S: u32 = 24 * 3600;
+/// Highest maximum of deliveries.
+pub const MAX_DELIVERIES: u32 = 1000;
 
 /// A change of named queues.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,6 +39,7 @@ pub enum QueueChange {
         keep_s: u32,
         partitions: u16,
         partition_bytes: u64,
+        options: QueueOptions,
     },
     Purge {
         broker: BrokerId,
@@ -42,6 +49,61 @@ pub enum QueueChange {
         broker: BrokerId,
         name: Name,
     },
+    Update {
+        broker: BrokerId,
+        name: Name,
+        patch: QueuePatch,
+    },
+}
+
+/// New values for the fields of a [`NamedQueue`] and of its [`QueueOptions`]. `None` leaves a field unchanged.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueuePatch {
+    /// Neither the old value nor the new one may be 0, because a partition gets its log when it is created.
+    pub keep_s: Option<u32>,
+    /// Within [`PARTITION_BYTES`].
+    pub partition_bytes: Option<u64>,
+    /// At most [`MAX_ACK_TIMEOUT_S`].
+    pub ack_timeout_s: Option<u32>,
+    /// At most [`MAX_DELIVERIES`].
+    pub max_deliveries: Option<u32>,
+    /// See [`QueueOptions::retries_on_error`].
+    pub retries_on_error: Option<bool>,
+    /// `Some(None)` returns to the broker's policy.
+    pub when_full: Option<Option<WhenFull>>,
+    /// See [`QueueOptions::is_replay_only`].
+    pub is_replay_only: Option<bool>,
+}
+
+impl QueuePatch {
+    fn applied_to(&self, old: &NamedQueue) -> Result<NamedQueue, Refused> {
+        let keep_s = self.keep_s.unwrap_or(old.keep_s);
+        if (keep_s == 0) != (old.keep_s == 0) {
+            return Err(Refused::invalid(
+                "keep_s: retention for replays cannot be switched on or off; create a new queue",
+            ));
+        }
+        let options = QueueOptions {
+            ack_timeout_s: self.ack_timeout_s.unwrap_or(old.options.ack_timeout_s),
+            max_deliveries: self.max_deliveries.unwrap_or(old.options.max_deliveries),
+            retries_on_error: self.retries_on_error.unwrap_or(old.options.retries_on_error),
+            when_full: self.when_full.unwrap_or(old.options.when_full),
+            is_replay_only: self.is_replay_only.unwrap_or(old.options.is_replay_only),
+        };
+        let partition_bytes = self.partition_bytes.unwrap_or(old.partition_bytes);
+        Ok(NamedQueue { keep_s, partition_bytes, options, updates: old.updates + 1, ..old.clone() })
+    }
+}
+
+impl QueueChange {
+    /// See [`CommandBody::level`](crate::CommandBody::level).
+    pub(super) fn level(&self) -> Level {
+        match self {
+            Self::Create { options, .. } if *options != QueueOptions::default() => Level::WORK_QUEUES,
+            Self::Update { .. } => Level::WORK_QUEUES,
+            Self::Create { .. } | Self::Purge { .. } | Self::Delete { .. } => Level::NAMED_QUEUES,
+        }
+    }
 }
 
 impl State {
@@ -71,7 +133,7 @@ impl State {
 
 pub(super) fn run(state: &mut State, cx: Cx, change: &QueueChange) -> Answer {
     match change.clone() {
-        QueueChange::Create { id, broker, name, filter, keep_s, partitions, partition_bytes } => {
+        QueueChange::Create { id, broker, name, filter, keep_s, partitions, partition_bytes, options } => {
             let (name, created_on) = (name.to_string(), cx.at);
             let queue = NamedQueue {
                 id,
@@ -83,7 +145,7 @@ pub(super) fn run(state: &mut State, cx: Cx, change: &QueueChange) -> Answer {
                 partition_bytes,
                 purges: 0,
                 created_on,
-                options: QueueOptions::default(),
+                options,
                 updates: 0,
             };
             check_settings(&queue, check_room(state, &queue)?)?;
@@ -98,6 +160,15 @@ pub(super) fn run(state: &mut State, cx: Cx, change: &QueueChange) -> Answer {
         QueueChange::Delete { broker, name } => {
             let id = state.find_queue(broker, &name)?.id;
             edit(state, cx, broker, |all| all.retain(|queue| queue.id != id));
+        }
+        QueueChange::Update { broker, name, patch } => {
+            let queue = patch.applied_to(state.find_queue(broker, &name)?)?;
+            check_changeable(&queue)?;
+            edit(state, cx, broker, |all| {
+                if let Some(old) = all.iter_mut().find(|it| it.id == queue.id) {
+                    *old = queue;
+                }
+            });
         }
     }
     Ok(Outcome::Done)
@@ -141,8 +212,26 @@ fn check_settings(queue: &NamedQueue, broker: &Broker) -> Result<(), Refused> {
         "filter: a queue cannot read another queue; give it the same filter".to_owned()
     } else if !(1..=MAX_PARTITIONS).contains(&queue.partitions) {
         format!("partitions: it must be a number from 1 to {MAX_PARTITIONS}")
-    } else if !PARTITION_BYTES.contains(&queue.partition_bytes) {
+    } else {
+        return check_changeable(queue);
+    };
+    Err(Refused::invalid(why))
+}
+
+/// Checks the settings that an update can change.
+fn check_changeable(queue: &NamedQueue) -> Result<(), Refused> {
+    let options = &queue.options;
+    let why = if !PARTITION_BYTES.contains(&queue.partition_bytes) {
         "partition_bytes: it must be from 1 KiB to 1 TiB".to_owned()
+    } else if options.ack_timeout_s > MAX_ACK_TIMEOUT_S {
+        "ack_timeout_s: it must be at most 24 hours, or 0 for no timeout".to_owned()
+    } else if options.max_deliveries > MAX_DELIVERIES {
+        format!("max_deliveries: it must be at most {MAX_DELIVERIES}, or 0 for no limit")
+    } else if options.is_replay_only && queue.keep_s == 0 {
+        "replay_only: such a queue needs a retention period (keep_s, or --keep)".to_owned()
+    } else if options.is_replay_only && options.handles_failures() {
+        "replay_only: such a queue has no consumers, so ack_timeout_s, max_deliveries and retry_on_error must be off"
+            .to_owned()
     } else {
         return Ok(());
     };

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     BackupEntry, Bounded, BrokerTerms, Cursor, FailedJobs, Import, NoteCommand, NoteOutcome, Numbered, PartitionTerms,
-    QueueLimits, Settlement, StoredMessage, Trim,
+    QueueLimits, Removal, Removed, Settlement, StoredMessage, Trim,
 };
 use crate::worker_api::{Home, QueueState, SessionGrant, Subscription};
 
@@ -165,6 +165,8 @@ pub enum Command {
     Terms(BrokerId, BrokerTerms),
     /// The client of a full queue has taken nothing since so many messages had left it. Links stop waiting for it.
     Stalled(QueueId, u64),
+    /// Removes messages for an administrator.
+    Remove(Box<Removal>),
 }
 
 /// What a command did.
@@ -255,6 +257,8 @@ pub enum Outcome {
         /// Whether the other queue had no room for the rest.
         is_full: bool,
     },
+    /// The answer to [`Command::Remove`].
+    Removed(Removed),
 }
 
 /// What a connection needs to go on with a session whose queue is in the shard.

@@ -51,6 +51,7 @@ pub use queues::partitions::{NamedPartition, PartitionOptions, PartitionTerms, S
 pub use queues::queue::{Progress, Queue, SEND_WINDOW, SERVED_SLACK, Stop};
 pub use queues::queue_limits::{BrokerFill, QueueLimits, QueueSize, WhenFull};
 pub use queues::queued::{Delivery, Queued, QueuedMessage, UNREAD};
+pub use queues::remove::{Backlog, Removal, Removed};
 pub use queues::shared::{ATTEMPTED_JOBS, Assignment, FailedJobs, Settlement, SharedQueue};
 pub use queues::terms::BrokerTerms;
 pub use queues::trim::{Lifetime, Trim};

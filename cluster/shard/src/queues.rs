@@ -13,6 +13,7 @@ pub(crate) mod queue;
 pub(crate) mod queue_limits;
 pub(crate) mod queued;
 pub(crate) mod refusing;
+pub(crate) mod remove;
 pub(crate) mod shared;
 pub(crate) mod subscribers;
 pub(crate) mod terms;

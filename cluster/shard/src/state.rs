@@ -285,6 +285,7 @@ impl ShardState {
             Command::Partition(key, terms) => self.set_partition(&key, terms),
             Command::EndPartition(key) => self.end_partition(&key),
             Command::Note(command) => self.apply_to_notes(*command).unwrap_or_else(Outcome::Refused),
+            Command::Remove(removal) => self.remove_messages(&removal),
         };
         self.sweep_step();
         outcome

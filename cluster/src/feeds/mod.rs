@@ -7,6 +7,7 @@
 
 mod appender;
 mod appends;
+mod backlogs;
 mod chores;
 mod consumers;
 mod dispatch;
@@ -47,6 +48,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
 use self::appender::Appender;
+pub use self::backlogs::{BacklogEntry, BacklogHead};
 pub use self::inspect::{MessagesCursor, MessagesPart, copy_messages, with_dates};
 use self::link::Link;
 pub use self::pins::{PinError, PinId, PinStep};

@@ -1796,6 +1796,17 @@ pub struct Queue {
     /// RFC 3339.
     #[prost(string, tag = "20")]
     pub created_on: ::prost::alloc::string::String,
+    /// See CreateQueueRequest.
+    #[prost(uint32, tag = "21")]
+    pub ack_timeout_s: u32,
+    #[prost(uint32, tag = "22")]
+    pub max_deliveries: u32,
+    #[prost(bool, tag = "23")]
+    pub retry_on_error: bool,
+    #[prost(string, tag = "24")]
+    pub when_full: ::prost::alloc::string::String,
+    #[prost(bool, tag = "25")]
+    pub replay_only: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreateQueueRequest {
@@ -1819,6 +1830,51 @@ pub struct CreateQueueRequest {
     /// From 1 KiB to 1 TiB; absent: 1 GiB.
     #[prost(uint64, optional, tag = "7")]
     pub partition_bytes: ::core::option::Option<u64>,
+    /// A delivery fails if the consumer does not acknowledge it within so many seconds, at most 86,400; 0: no timeout.
+    #[prost(uint32, tag = "8")]
+    pub ack_timeout_s: u32,
+    /// A message becomes a dead letter after so many failed deliveries, at most 1,000; 0: no limit.
+    #[prost(uint32, tag = "9")]
+    pub max_deliveries: u32,
+    /// Whether a delivery fails if its PUBACK has an error code.
+    #[prost(bool, tag = "10")]
+    pub retry_on_error: bool,
+    /// What a full partition does: "drop_newest", "drop_oldest" or "refuse". "broker" or empty: the broker's `queue_full`.
+    #[prost(string, tag = "11")]
+    pub when_full: ::prost::alloc::string::String,
+    /// The queue has no consumers, and keeps messages only for replays. Needs `keep_s`, and excludes `ack_timeout_s`,
+    /// `max_deliveries` and `retry_on_error`.
+    #[prost(bool, tag = "12")]
+    pub replay_only: bool,
+    #[prost(string, tag = "15")]
+    pub request_id: ::prost::alloc::string::String,
+}
+/// The fields are those of CreateQueueRequest. An absent or empty one stays as it is.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UpdateQueueRequest {
+    /// Name or ID.
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    /// Name or ID.
+    #[prost(string, tag = "2")]
+    pub broker: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub name: ::prost::alloc::string::String,
+    /// It cannot change from or to 0.
+    #[prost(uint32, optional, tag = "5")]
+    pub keep_s: ::core::option::Option<u32>,
+    #[prost(uint64, optional, tag = "7")]
+    pub partition_bytes: ::core::option::Option<u64>,
+    #[prost(uint32, optional, tag = "8")]
+    pub ack_timeout_s: ::core::option::Option<u32>,
+    #[prost(uint32, optional, tag = "9")]
+    pub max_deliveries: ::core::option::Option<u32>,
+    #[prost(bool, optional, tag = "10")]
+    pub retry_on_error: ::core::option::Option<bool>,
+    #[prost(string, tag = "11")]
+    pub when_full: ::prost::alloc::string::String,
+    #[prost(bool, optional, tag = "12")]
+    pub replay_only: ::core::option::Option<bool>,
     #[prost(string, tag = "15")]
     pub request_id: ::prost::alloc::string::String,
 }
@@ -1861,6 +1917,114 @@ pub struct QueueRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeleteQueueResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListBacklogRequest {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub broker: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub kind: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub name: ::prost::alloc::string::String,
+    /// The `next` of the previous page; empty: from the beginning.
+    #[prost(string, tag = "5")]
+    pub after: ::prost::alloc::string::String,
+    /// Most messages in the reply, up to 1,000; 0: 100. A page also ends after 1 MiB of messages.
+    #[prost(uint32, tag = "6")]
+    pub most: u32,
+    /// Each payload is cut to so many bytes; absent: 256.
+    #[prost(uint32, optional, tag = "7")]
+    pub payload_bytes: ::core::option::Option<u32>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListBacklogReply {
+    #[prost(message, repeated, tag = "1")]
+    pub messages: ::prost::alloc::vec::Vec<BacklogMessage>,
+    /// Where the next page begins; empty after the last one.
+    #[prost(string, tag = "2")]
+    pub next: ::prost::alloc::string::String,
+    /// The messages of the whole backlog, and about their bytes.
+    #[prost(uint64, tag = "3")]
+    pub total: u64,
+    #[prost(uint64, tag = "4")]
+    pub total_bytes: u64,
+    /// Marks the present end of the backlog, for Purge.
+    #[prost(string, tag = "5")]
+    pub end: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BacklogMessage {
+    /// Names the message within its backlog.
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    /// Absent if the shard's leader cannot read the message now. The other fields are empty then.
+    #[prost(message, optional, tag = "2")]
+    pub message: ::core::option::Option<Message>,
+    /// The size of the whole payload.
+    #[prost(uint64, tag = "3")]
+    pub bytes: u64,
+    /// RFC 3339.
+    #[prost(string, tag = "4")]
+    pub queued_on: ::prost::alloc::string::String,
+    /// RFC 3339; empty: never.
+    #[prost(string, tag = "5")]
+    pub expires_on: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetBacklogMessageRequest {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub broker: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub kind: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "5")]
+    pub id: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveFromBacklogRequest {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub broker: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub kind: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub name: ::prost::alloc::string::String,
+    /// 1 to 1,000. Messages that are gone are ignored.
+    #[prost(string, repeated, tag = "5")]
+    pub ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, tag = "15")]
+    pub request_id: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PurgeBacklogRequest {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub broker: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub kind: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub name: ::prost::alloc::string::String,
+    /// The `end` of a reply to List. Later messages stay, so the request can be repeated safely.
+    #[prost(string, tag = "5")]
+    pub end: ::prost::alloc::string::String,
+    #[prost(string, tag = "15")]
+    pub request_id: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveFromBacklogReply {
+    /// How many messages this call has removed.
+    #[prost(uint64, tag = "1")]
+    pub removed: u64,
+    /// Whether it has closed the connection that was reading the backlog.
+    #[prost(bool, tag = "2")]
+    pub disconnected: bool,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Link {
     #[prost(string, tag = "1")]
@@ -9390,6 +9554,28 @@ pub mod queues_client {
                 .insert(GrpcMethod::new("rookery.admin.v1.Queues", "Describe"));
             self.inner.unary(req, path, codec).await
         }
+        /// After the reply, all partitions and nodes use the new settings.
+        pub async fn update(
+            &mut self,
+            request: impl tonic::IntoRequest<super::UpdateQueueRequest>,
+        ) -> std::result::Result<tonic::Response<super::Queue>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.Queues/Update",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.Queues", "Update"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Removes all messages, also those that are kept for replays.
         pub async fn purge(
             &mut self,
@@ -9468,6 +9654,11 @@ pub mod queues_server {
         async fn describe(
             &self,
             request: tonic::Request<super::QueueRequest>,
+        ) -> std::result::Result<tonic::Response<super::Queue>, tonic::Status>;
+        /// After the reply, all partitions and nodes use the new settings.
+        async fn update(
+            &self,
+            request: tonic::Request<super::UpdateQueueRequest>,
         ) -> std::result::Result<tonic::Response<super::Queue>, tonic::Status>;
         /// Removes all messages, also those that are kept for replays.
         async fn purge(
@@ -9692,6 +9883,51 @@ pub mod queues_server {
                     };
                     Box::pin(fut)
                 }
+                "/rookery.admin.v1.Queues/Update" => {
+                    #[allow(non_camel_case_types)]
+                    struct UpdateSvc<T: Queues>(pub Arc<T>);
+                    impl<
+                        T: Queues,
+                    > tonic::server::UnaryService<super::UpdateQueueRequest>
+                    for UpdateSvc<T> {
+                        type Response = super::Queue;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::UpdateQueueRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Queues>::update(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = UpdateSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 "/rookery.admin.v1.Queues/Purge" => {
                     #[allow(non_camel_case_types)]
                     struct PurgeSvc<T: Queues>(pub Arc<T>);
@@ -9815,6 +10051,543 @@ pub mod queues_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "rookery.admin.v1.Queues";
     impl<T> tonic::server::NamedService for QueuesServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Generated client implementations.
+pub mod backlogs_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// The messages that wait in a named queue, or for a client's session, a push subscription or a link.
+    ///
+    /// Each request names a backlog by `kind` and `name`. The kind is "queue", "client", "push" or "link". The name is that of
+    /// the queue, push subscription or link, or the client ID. `namespace` and `broker` are names or IDs.
+    #[derive(Debug, Clone)]
+    pub struct BacklogsClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl BacklogsClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> BacklogsClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> BacklogsClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            BacklogsClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// The oldest first, one partition after the other. A viewer gets no payloads and no properties.
+        pub async fn list(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListBacklogRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListBacklogReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.Backlogs/List",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.Backlogs", "List"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// One message with its whole payload.
+        pub async fn get(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetBacklogMessageRequest>,
+        ) -> std::result::Result<tonic::Response<super::BacklogMessage>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.Backlogs/Get",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.Backlogs", "Get"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// A client, push subscription or link that is connected is disconnected. It keeps its session.
+        pub async fn remove(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RemoveFromBacklogRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RemoveFromBacklogReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.Backlogs/Remove",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.Backlogs", "Remove"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Removes all messages that were there when the backlog was listed. It disconnects as Remove does.
+        pub async fn purge(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PurgeBacklogRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RemoveFromBacklogReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.Backlogs/Purge",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.Backlogs", "Purge"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod backlogs_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with BacklogsServer.
+    #[async_trait]
+    pub trait Backlogs: std::marker::Send + std::marker::Sync + 'static {
+        /// The oldest first, one partition after the other. A viewer gets no payloads and no properties.
+        async fn list(
+            &self,
+            request: tonic::Request<super::ListBacklogRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListBacklogReply>,
+            tonic::Status,
+        >;
+        /// One message with its whole payload.
+        async fn get(
+            &self,
+            request: tonic::Request<super::GetBacklogMessageRequest>,
+        ) -> std::result::Result<tonic::Response<super::BacklogMessage>, tonic::Status>;
+        /// A client, push subscription or link that is connected is disconnected. It keeps its session.
+        async fn remove(
+            &self,
+            request: tonic::Request<super::RemoveFromBacklogRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RemoveFromBacklogReply>,
+            tonic::Status,
+        >;
+        /// Removes all messages that were there when the backlog was listed. It disconnects as Remove does.
+        async fn purge(
+            &self,
+            request: tonic::Request<super::PurgeBacklogRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RemoveFromBacklogReply>,
+            tonic::Status,
+        >;
+    }
+    /// The messages that wait in a named queue, or for a client's session, a push subscription or a link.
+    ///
+    /// Each request names a backlog by `kind` and `name`. The kind is "queue", "client", "push" or "link". The name is that of
+    /// the queue, push subscription or link, or the client ID. `namespace` and `broker` are names or IDs.
+    #[derive(Debug)]
+    pub struct BacklogsServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> BacklogsServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for BacklogsServer<T>
+    where
+        T: Backlogs,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/rookery.admin.v1.Backlogs/List" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListSvc<T: Backlogs>(pub Arc<T>);
+                    impl<
+                        T: Backlogs,
+                    > tonic::server::UnaryService<super::ListBacklogRequest>
+                    for ListSvc<T> {
+                        type Response = super::ListBacklogReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListBacklogRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Backlogs>::list(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/rookery.admin.v1.Backlogs/Get" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetSvc<T: Backlogs>(pub Arc<T>);
+                    impl<
+                        T: Backlogs,
+                    > tonic::server::UnaryService<super::GetBacklogMessageRequest>
+                    for GetSvc<T> {
+                        type Response = super::BacklogMessage;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetBacklogMessageRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Backlogs>::get(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/rookery.admin.v1.Backlogs/Remove" => {
+                    #[allow(non_camel_case_types)]
+                    struct RemoveSvc<T: Backlogs>(pub Arc<T>);
+                    impl<
+                        T: Backlogs,
+                    > tonic::server::UnaryService<super::RemoveFromBacklogRequest>
+                    for RemoveSvc<T> {
+                        type Response = super::RemoveFromBacklogReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RemoveFromBacklogRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Backlogs>::remove(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RemoveSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/rookery.admin.v1.Backlogs/Purge" => {
+                    #[allow(non_camel_case_types)]
+                    struct PurgeSvc<T: Backlogs>(pub Arc<T>);
+                    impl<
+                        T: Backlogs,
+                    > tonic::server::UnaryService<super::PurgeBacklogRequest>
+                    for PurgeSvc<T> {
+                        type Response = super::RemoveFromBacklogReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PurgeBacklogRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Backlogs>::purge(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PurgeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for BacklogsServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "rookery.admin.v1.Backlogs";
+    impl<T> tonic::server::NamedService for BacklogsServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

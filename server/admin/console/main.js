@@ -2,6 +2,7 @@
 
 import { credentialsPage, tokensPage, usersPage } from "./admin/access.js";
 import { auditPage } from "./admin/audit.js";
+import { orBacklog } from "./admin/backlog.js";
 import { ingestsPage, linksPage, pushPage, queuesPage } from "./admin/delivery.js";
 import { hookPage, hubsPage } from "./admin/hooks.js";
 import { brokersPage, limitsPage, namespacesPage } from "./admin/tenants.js";
@@ -28,7 +29,7 @@ const MENU = {
     login: { title: "Sign in", render: signInPage, offered: () => !me },
     cluster: { title: "Cluster", render: clusterPage, offered: coversCluster },
     topics: { title: "Topics", render: topicsPage, needs: "broker" },
-    clients: { title: "Clients", render: clientsPage, needs: "broker" },
+    clients: { title: "Clients", render: orBacklog(clientsPage), needs: "broker" },
     refusals: { title: "Refusals", render: refusalsPage },
     trace: { title: "Trace", render: tracePage, needs: "broker", offered: () => may("user") },
     try: { title: "Try a client", render: tryPage, needs: "broker", offered: () => true },
@@ -37,10 +38,10 @@ const MENU = {
     credentials: { title: "Credentials", render: credentialsPage, needs: "broker" },
     users: { title: "Users", render: usersPage, needs: "broker" },
     limits: { title: "Limits", render: limitsPage, needs: "broker" },
-    queues: { title: "Queues", render: queuesPage, needs: "broker" },
-    push: { title: "Push subscriptions", render: pushPage, needs: "broker" },
+    queues: { title: "Queues", render: orBacklog(queuesPage), needs: "broker" },
+    push: { title: "Push subscriptions", render: orBacklog(pushPage), needs: "broker" },
     hook: { title: "Webhook", render: hookPage, needs: "broker" },
-    links: { title: "Bridges", render: linksPage, needs: "broker" },
+    links: { title: "Bridges", render: orBacklog(linksPage), needs: "broker" },
     ingests: { title: "Ingests", render: ingestsPage, needs: "broker" },
   },
   Administration: {

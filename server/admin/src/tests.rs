@@ -43,6 +43,7 @@ use crate::resources;
 mod access;
 mod accounts;
 mod audit;
+mod backlogs;
 mod client_auth;
 mod clients;
 mod console;
@@ -60,6 +61,7 @@ mod pages;
 mod passwords;
 mod port;
 mod pushes;
+mod queues;
 mod rest;
 mod retries;
 mod revocations;
@@ -162,6 +164,9 @@ impl ClusterView for OneNode {
     fn warnings(&self) -> Vec<String> {
         vec!["node 2 is far".into()]
     }
+    fn set_queue(&self, _: rookery_base::topics::NamedQueue, _: LogIndex) -> BoxFuture<'_, bool> {
+        Box::pin(async { true })
+    }
     fn ingests(&self) -> Option<&dyn IngestPort> {
         Some(&ingests::Failing)
     }
@@ -185,6 +190,7 @@ fn handlers(metadata: &Metadata) -> Handlers {
     table.add(&(), async |(), _, _: HubCommand| Some(viewers::refusals()));
     table.add(&(), async |(), _, asked: ClientsAsked| Some(clients::answer(&asked)));
     table.add(metadata, async |metadata, _, PushStatus(broker)| Some(pushes::answer(&metadata.view(), broker)));
+    backlogs::add_handlers(&mut table);
     table
 }
 

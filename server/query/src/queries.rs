@@ -54,6 +54,10 @@ impl Queries {
         handlers.ok_or_else(|| Status::unavailable("this node is starting or stopping"))
     }
 
+    pub(crate) fn view(&self) -> Arc<State> {
+        self.views.borrow().clone()
+    }
+
     /// Addresses numbered queries to the cell of a home instead of the cluster.
     #[must_use]
     pub fn in_home(&self, cell: CellId) -> Self {

@@ -1,4 +1,4 @@
-//! The numbered queries, in the order of their numbers.
+//! The numbered queries, in the order of their numbers. Those from 20 on are in [`backlogs`](crate::backlogs).
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -24,7 +24,7 @@ pub(crate) struct Printing {
 }
 
 impl Printing {
-    fn print(self, output: Output, message: &Message, with_topic: bool) -> io::Result<()> {
+    pub(super) fn print(self, output: Output, message: &Message, with_topic: bool) -> io::Result<()> {
         let mut out = io::stdout().lock();
         if output == Output::Json {
             return writeln!(out, "{}", plain_json(&message.value().to_string()));

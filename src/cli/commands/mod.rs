@@ -3,6 +3,7 @@
 pub(crate) mod access;
 pub(crate) mod accounts;
 pub(crate) mod audit;
+pub(crate) mod backlogs;
 pub(crate) mod bench;
 pub(crate) mod brokers;
 pub(crate) mod changes;

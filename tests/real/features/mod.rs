@@ -1,5 +1,6 @@
 //! What a broker offers besides MQTT.
 
+mod backlogs;
 mod destinations;
 mod events;
 mod hooks;

@@ -21,7 +21,7 @@ async fn try_cli(cluster: &Running, words: &str) -> Result<Value, String> {
     Ok(serde_json::from_str(&said).expect("JSON"))
 }
 
-async fn cli(cluster: &Running, words: &str) -> Value {
+pub(super) async fn cli(cluster: &Running, words: &str) -> Value {
     try_cli(cluster, words).await.expect("succeeds")
 }
 

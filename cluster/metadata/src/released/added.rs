@@ -14,7 +14,11 @@ const IN_0_3_0: &[(&str, &str)] = &[
     ("ClusterSettings", "closes_on_transient"),
     ("Maintenance", "CountAgain StopCounting"),
     ("NamedQueue", "options updates"),
+    ("QueueChange", "Update"),
+    ("QueueChange::Create", "options"),
+    ("QueueChange::Update", "broker name patch"),
     ("QueueOptions", "ack_timeout_s is_replay_only max_deliveries retries_on_error when_full"),
+    ("QueuePatch", "ack_timeout_s is_replay_only keep_s max_deliveries partition_bytes retries_on_error when_full"),
 ];
 
 const IN_0_2_0: &[(&str, &str)] = &[

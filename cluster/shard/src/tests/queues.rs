@@ -7,6 +7,7 @@ mod migration;
 mod notes;
 mod partitions;
 mod pins;
+mod removals;
 mod restrictions;
 mod resuming;
 

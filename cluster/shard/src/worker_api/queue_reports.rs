@@ -29,6 +29,8 @@ pub enum Fate {
     NoMember,
     /// It was assigned to a member of a shared subscription, whose session has ended.
     MemberEnded,
+    /// An administrator has removed it.
+    Removed,
 }
 
 /// The messages of a report.

@@ -7,8 +7,10 @@ import { inBroker } from "../forms/command.js";
 import { action, secrets } from "../forms/dialog.js";
 import { href, may } from "../session.js";
 import { mono, notice, row } from "../widgets.js";
+import { backlogLink } from "./backlog.js";
 import { durationField, lastError, listCard, named, secretField, stateBadge } from "./resource.js";
 
+/** @import {Field} from "../forms/inputs.js" */
 /** @import {Ingest, Link, Operations, PushSubscription, Queue} from "../operations" */
 /** @import {Scope, Visit} from "../session.js" */
 
@@ -32,6 +34,24 @@ function changesOf(scope, noun, parameter, name) {
   });
 }
 
+/** @param {string} name @param {boolean} [current] @returns {Field} */
+function switchField(name, current) {
+  const flag = name.replaceAll("_", "-");
+  return { name, current, flag: (isOn) => ({ [isOn ? flag : `${flag}=false`]: true }) };
+}
+
+/**
+ * The fields for what a queue does with failed deliveries, and when it is full.
+ * @param {Queue} [queue] The one that is being changed. @returns {Field[]}
+ */
+const queueOptions = (queue) => [
+  { name: "ack_timeout_s", label: "Acknowledgement timeout", flag: "ack-timeout", current: queue?.ack_timeout_s },
+  { name: "max_deliveries", current: queue?.max_deliveries },
+  switchField("retry_on_error", queue?.retry_on_error),
+  { name: "when_full", current: queue?.when_full },
+  switchField("replay_only", queue?.replay_only),
+];
+
 /** @param {Visit} visit */
 export function queuesPage({ scope, signal }) {
   /** @param {Queue} queue */
@@ -46,6 +66,15 @@ export function queuesPage({ scope, signal }) {
       Size: size(queue.bytes),
       Oldest: queue.messages > 0 && duration(queue.oldest_age_ms),
       Actions: [
+        backlogLink("queue", queue.name),
+        action("Edit", "updateQueue", {
+          ...change("Update"),
+          fields: [
+            ...(queue.keep_s > 0 ? [{ name: "keep_s", label: "Retention", flag: "keep", current: queue.keep_s }] : []),
+            { name: "partition_bytes", current: queue.partition_bytes },
+            ...queueOptions(queue),
+          ],
+        }),
         action("Purge", "purgeQueue", {
           ...change("Purge"),
           warning: "All its messages are lost, also those kept for replays.",
@@ -70,6 +99,7 @@ export function queuesPage({ scope, signal }) {
         "filter",
         durationField("keep_s", "Retention", "For replay. Empty: only until a consumer acknowledges them."),
         "partitions",
+        ...queueOptions(),
       ],
     }),
     load: (page) => call("listQueues", { ...scope, ...page }),
@@ -89,6 +119,7 @@ export function pushPage({ scope, signal }) {
       Lag: duration(push.lag_ms),
       "Last error": lastError(push),
       Actions: [
+        backlogLink("push", push.name),
         push.state === "paused"
           ? action("Resume", "resumePushSubscription", change("Resume"))
           : action("Pause", "pausePushSubscription", change("Pause")),
@@ -129,6 +160,7 @@ export function linksPage({ scope, signal }) {
       Lag: duration(link.lag_ms),
       "Last error": lastError(link),
       Actions: [
+        backlogLink("link", link.name),
         link.state === "paused"
           ? action("Resume", "resumeLink", change("Resume"))
           : action("Pause", "pauseLink", change("Pause")),

@@ -1,5 +1,6 @@
 // The clients of a broker, and one of them in detail.
 
+import { backlogLink } from "../admin/backlog.js";
 import { call } from "../api.js";
 import { h } from "../dom.js";
 import { duration, time, whole } from "../format.js";
@@ -58,8 +59,9 @@ function list({ scope, signal }) {
 }
 
 /** @param {Scope} scope @param {Client} client */
-function tools(scope, { client_id: id, state }) {
+function tools(scope, { client_id: id, state, session_expiry }) {
   return [
+    session_expiry > 0 && backlogLink("client", id),
     may("user") && h("a", { class: "button", href: href("trace", { client_id: id }) }, "Trace"),
     state === "connected" &&
       action("Kick", "disconnectClient", {

@@ -134,6 +134,11 @@ impl Trail {
         }
     }
 
+    /// The details with which the record was begun.
+    pub fn details(&self) -> String {
+        self.record.get().map(|(_, event)| event.details.clone()).unwrap_or_default()
+    }
+
     /// The record alone, with these details.
     pub fn done(&self, details: String) -> Option<CommandBody> {
         self.mark_told();

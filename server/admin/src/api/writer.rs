@@ -108,6 +108,16 @@ impl Writer {
         }
     }
 
+    /// Writes the audit record before the action changes something outside the metadata. A later try of the request writes
+    /// no second record, and finds [`Writer::is_retry`] true.
+    pub(crate) async fn note_intent(&self) -> ApiResult<()> {
+        self.service().check_again(self)?;
+        match self.call.trail.done(self.call.trail.details()) {
+            Some(note) => self.propose(self.request, note).await.map(drop),
+            None => Ok(()),
+        }
+    }
+
     /// Waits until every node with a lease of the cluster respects the write at `index`.
     pub(crate) async fn in_cluster(&self, index: LogIndex) -> ApiResult<()> {
         self.everywhere.everywhere(index).await.map_err(|missing| {

@@ -6,6 +6,7 @@
 pub mod access;
 pub mod accounts;
 pub mod audit;
+pub mod backlogs;
 pub mod brokers;
 pub mod changes;
 pub mod clients;
@@ -35,6 +36,7 @@ pub fn catalog() -> Catalog {
     access::api::register(&mut catalog);
     accounts::api::register(&mut catalog);
     audit::api::register(&mut catalog);
+    backlogs::api::register(&mut catalog);
     brokers::api::register(&mut catalog);
     changes::api::register(&mut catalog);
     clients::api::register(&mut catalog);

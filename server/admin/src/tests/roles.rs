@@ -9,8 +9,8 @@ use rookery_metadata::{Administer, Role, TokenGrant};
 
 use super::*;
 use crate::resources::{
-    access, accounts, audit, brokers, changes, clients, cluster, console, credentials, hooks, hubs, keys, links,
-    logins, messages, namespaces, push, queues, tokens, traffic, users,
+    access, accounts, audit, backlogs, brokers, changes, clients, cluster, console, credentials, hooks, hubs, keys,
+    links, logins, messages, namespaces, push, queues, tokens, traffic, users,
 };
 
 /// A call of an action.
@@ -144,9 +144,17 @@ fn one_of_each() -> Vec<Case> {
         User "pause link" links::actions::pause, a::LinkRequest { namespace, broker, name };
         User "resume link" links::actions::resume, a::LinkRequest { namespace, broker, name };
         User "delete link" links::actions::delete, a::LinkRequest { namespace, broker, name };
+        Viewer "" backlogs::actions::list, a::ListBacklogRequest { namespace, broker, kind: "queue".into(), name };
+        Viewer "" backlogs::actions::get, a::GetBacklogMessageRequest { namespace, broker, kind: "queue".into(), name };
+        User "remove messages" backlogs::actions::remove,
+            a::RemoveFromBacklogRequest { namespace, broker, kind: "queue".into(), name };
+        User "purge backlog" backlogs::actions::purge,
+            a::PurgeBacklogRequest { namespace, broker, kind: "queue".into(), name };
         User "create queue" queues::actions::create, a::CreateQueueRequest { namespace, broker, name };
         Viewer "" queues::actions::list, a::ListQueuesRequest { namespace, broker };
         Viewer "" queues::actions::describe, a::QueueRequest { namespace, broker, name };
+        User "update queue" queues::actions::update,
+            a::UpdateQueueRequest { namespace, broker, name, keep_s: Some(1) };
         User "purge queue" queues::actions::purge, a::QueueRequest { namespace, broker, name };
         User "delete queue" queues::actions::delete, a::QueueRequest { namespace, broker, name };
         User "delete push subscription" push::actions::delete, a::PushSubscriptionRequest { namespace, broker, name };

@@ -33,6 +33,7 @@ const DROP_REASONS: [DropReason; 23] = [
     DropReason::Subscriber(Dropped::SessionEnded),
     DropReason::Displaced,
     DropReason::QueuesFull,
+    DropReason::Removed,
     DropReason::BrokerMemory,
     DropReason::NodeMemory,
     DropReason::DestinationStuck,

@@ -11,6 +11,7 @@ use rookery_base::ids::{CellId, GroupId};
 use rookery_cluster::control::await_everywhere;
 use rookery_cluster::feeds::{MessagesPart, PinError, PinId, Sources};
 use rookery_query::Handlers;
+use rookery_query::backlogs::{FindBacklog, ReadBacklog, RemoveFromBacklog, SeenEntry};
 use rookery_query::clients::HubCommand;
 use rookery_query::requests::{
     AwaitApplied, AwaitServing, ChangePin, CopyMetadata, CopyPinnedMessages, CopyPinnedOwners, CopyRetained, History,
@@ -19,6 +20,7 @@ use rookery_query::requests::{
 use rookery_query::status::{IngestStatus, LinkStatus, NodeStatus, PushStatus};
 use rookery_shard::Part;
 use rookery_shard::worker_api::ClientsAsked;
+use rookery_storage::messages::Amount;
 
 use super::admin::Admin;
 use super::cells::Cells;
@@ -52,6 +54,13 @@ pub fn handlers(admin: &Arc<Admin>) -> Handlers {
     table.add_numbered(admin, change_pin);
     table.add_numbered(cells, copy_pinned_owners);
     table.add_numbered(cells, copy_pinned_messages);
+    table.add_numbered(cells, async |cells, cell, FindBacklog(backlog)| {
+        cells.get(cell)?.feeds.get()?.backlog_head(&backlog).await
+    });
+    table.add_numbered(cells, read_backlog);
+    table.add_numbered(cells, async |cells, cell, RemoveFromBacklog(removal)| {
+        cells.get(cell)?.feeds.get()?.remove_from_backlog(removal).await
+    });
     table
 }
 
@@ -147,4 +156,11 @@ async fn copy_pinned_messages(
     CopyPinnedMessages(pin, from): CopyPinnedMessages,
 ) -> Option<Result<MessagesPart, PinError>> {
     Some(replicas_for(&cells, pin)?.copy_pinned_messages(pin, from).await)
+}
+
+async fn read_backlog(cells: Arc<Cells>, cell: CellId, asked: ReadBacklog) -> Option<Vec<SeenEntry>> {
+    let ReadBacklog { backlog, queue, positions, messages, bytes, payload_bytes } = asked;
+    let services = cells.get(cell)?;
+    let entries = services.feeds.get()?.read_backlog(&backlog, queue, positions, Amount { messages, bytes }).await?;
+    Some(entries.iter().map(|entry| SeenEntry::of(entry, payload_bytes)).collect())
 }

@@ -244,6 +244,7 @@ fn shards_follow_the_metadata_if_the_node_that_changed_it_does_not_tell_them() {
             keep_s: 0,
             partitions: 2,
             partition_bytes,
+            options: Default::default(),
         });
         for change in [QueueChange::Purge { broker, name: name.clone() }, QueueChange::Delete { broker, name }] {
             s.must_accept(&s.many(publisher, 2));

@@ -35,7 +35,7 @@ impl Shard {
     }
 
     /// The contents of what waits in a partition, and of what a replay gets.
-    fn held(&self, key: &ClaimKey) -> [String; 2] {
+    pub(super) fn held(&self, key: &ClaimKey) -> [String; 2] {
         let contents = |(queue, it): (QueueId, &Queue)| {
             let stored = it.waiting().ranges().iter().cloned().flatten().map(|position| Key { queue, position });
             let bodies = stored.map(|key| &self.machine.observer().messages[&key].body);

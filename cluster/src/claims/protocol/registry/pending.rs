@@ -186,7 +186,8 @@ impl Registry {
                 | Outcome::Resumed(_)
                 | Outcome::NoQueuesYet
                 | Outcome::Note(_)
-                | Outcome::Moves { .. },
+                | Outcome::Moves { .. }
+                | Outcome::Removed(_),
             ) => {
                 return Vec::from_iter(self.propose_claim(by));
             }

@@ -1,30 +1,55 @@
 //! Actions on named queues. A change is written to the metadata first, and then carried out in the shards.
 
+use std::num::NonZeroU32;
+
 use rookery_base::ids::{BrokerId, NamedQueueId};
-use rookery_base::topics::NamedQueue;
-use rookery_metadata::{CommandBody, Name, QueueChange};
+use rookery_base::limits::WhenFull;
+use rookery_base::topics::{NamedQueue, QueueOptions};
+use rookery_metadata::{CommandBody, Name, QueueChange, QueuePatch};
 use rookery_proto::admin::{self, Queue, QueueRequest};
 use rookery_shard::worker_api::{ClientsAsked, SeenPartition};
 
 use crate::api::filters::check_queued;
-use crate::api::parse::{BrokerRef, name_in};
+use crate::api::parse::{BrokerRef, name_in, name_of, word};
 use crate::api::{Access, ApiError, ApiErrorKind, ApiResult, Call, Caller, Listed, rfc3339};
 
 /// Bytes of a partition, unless the caller says otherwise.
 const PARTITION_BYTES: u64 = 1 << 30;
+/// The policies for a full partition. `broker` stands for the broker's limit `queue_full`.
+const WHEN_FULL: &[(&str, Option<WhenFull>)] = &[
+    ("broker", None),
+    ("drop_newest", Some(WhenFull::DropNewest)),
+    ("drop_oldest", Some(WhenFull::DropOldest)),
+    ("refuse", Some(WhenFull::Refuse)),
+];
 
 pub async fn create(call: Call, r: admin::CreateQueueRequest) -> ApiResult<Queue> {
     let (of, name) = (BrokerRef::parse(&r.namespace, &r.broker)?, name_in("name", &r.name)?);
     let (filter, keep_s, partition_bytes) = (r.filter, r.keep_s, r.partition_bytes.unwrap_or(PARTITION_BYTES));
     let partitions = r.partitions.map_or(1, |count| u16::try_from(count).unwrap_or(u16::MAX));
+    let options = QueueOptions {
+        ack_timeout_s: r.ack_timeout_s,
+        max_deliveries: r.max_deliveries,
+        retries_on_error: r.retry_on_error,
+        when_full: word("when_full", &r.when_full, WHEN_FULL)?.flatten(),
+        is_replay_only: r.replay_only,
+    };
     let about = |it: &Caller| {
-        let about = it.about_broker(&of).with(format!("name={name}, filter={filter}, keep_s={keep_s}"));
-        about.setting("partitions", Some(partitions)).setting("partition_bytes", Some(partition_bytes))
+        it.about_broker(&of)
+            .with(format!("name={name}, filter={filter}, keep_s={keep_s}"))
+            .setting("partitions", Some(partitions))
+            .setting("partition_bytes", Some(partition_bytes))
+            .setting("ack_timeout_s", NonZeroU32::new(options.ack_timeout_s))
+            .setting("max_deliveries", NonZeroU32::new(options.max_deliveries))
+            .setting("retry_on_error", options.retries_on_error.then_some(true))
+            .setting("when_full", options.when_full.map(|policy| name_of(Some(policy), WHEN_FULL)))
+            .setting("replay_only", options.is_replay_only.then_some(true))
     };
     let caller = call.change(Access::USER, "create queue", &r.request_id, about).await?;
     let (id, broker) = (NamedQueueId(caller.rng.u128()), caller.broker(&of)?.id);
     check_queued(&filter)?;
-    let change = QueueChange::Create { id, broker, name: name.clone(), filter, keep_s, partitions, partition_bytes };
+    let change =
+        QueueChange::Create { id, broker, name: name.clone(), filter, keep_s, partitions, partition_bytes, options };
     let caller = caller.apply(|| Ok(CommandBody::Queue(change))).await?;
     let late = "was created, but not all of its partitions have started: it may miss messages until its state is ready";
     carry_out(&caller, broker, &name, late).await
@@ -45,6 +70,40 @@ pub async fn describe(call: Call, r: QueueRequest) -> ApiResult<Queue> {
     let caller = call.read(Access::VIEWER).await?;
     let queue = caller.state.find_queue(caller.broker(&of)?.id, &name)?;
     Ok(message(&caller, queue, &partitions(&caller, queue.broker).await))
+}
+
+pub async fn update(call: Call, r: admin::UpdateQueueRequest) -> ApiResult<Queue> {
+    let of = BrokerRef::parse(&r.namespace, &r.broker)?;
+    let name = name_in("name", &r.name)?;
+    let patch = QueuePatch {
+        keep_s: r.keep_s,
+        partition_bytes: r.partition_bytes,
+        ack_timeout_s: r.ack_timeout_s,
+        max_deliveries: r.max_deliveries,
+        retries_on_error: r.retry_on_error,
+        when_full: word("when_full", &r.when_full, WHEN_FULL)?,
+        is_replay_only: r.replay_only,
+    };
+    if patch == QueuePatch::default() {
+        return Err(ApiError::invalid("nothing to change: give at least one setting"));
+    }
+    let about = |it: &Caller| {
+        it.about_broker(&of)
+            .setting("name", Some(&name))
+            .setting("keep_s", patch.keep_s)
+            .setting("partition_bytes", patch.partition_bytes)
+            .setting("ack_timeout_s", patch.ack_timeout_s)
+            .setting("max_deliveries", patch.max_deliveries)
+            .setting("retry_on_error", patch.retries_on_error)
+            .setting("when_full", patch.when_full.map(|policy| name_of(policy, WHEN_FULL)))
+            .setting("replay_only", patch.is_replay_only)
+    };
+    let caller = call.change(Access::USER, "update queue", &r.request_id, about).await?;
+    let broker = caller.broker(&of)?.id;
+    let change = QueueChange::Update { broker, name: name.clone(), patch };
+    let caller = caller.apply(|| Ok(CommandBody::Queue(change))).await?;
+    let late = "was updated, but not all of its partitions have confirmed: these follow once they have a leader";
+    carry_out(&caller, broker, &name, late).await
 }
 
 pub async fn purge(call: Call, r: QueueRequest) -> ApiResult<Queue> {
@@ -122,5 +181,10 @@ fn message(caller: &Caller, queue: &NamedQueue, seen: &[SeenPartition]) -> Queue
         partition_messages: listed().map(|it| it.messages).collect(),
         nodes: listed().map(|it| caller.node_name(it.node)).collect(),
         created_on: rfc3339(queue.created_on),
+        ack_timeout_s: queue.options.ack_timeout_s,
+        max_deliveries: queue.options.max_deliveries,
+        retry_on_error: queue.options.retries_on_error,
+        when_full: name_of(queue.options.when_full, WHEN_FULL).to_owned(),
+        replay_only: queue.options.is_replay_only,
     }
 }

@@ -1,10 +1,10 @@
 //! Named queues in gRPC, REST and JSON.
 
 use rookery_base::topics::MAX_PARTITIONS;
-use rookery_metadata::PARTITION_BYTES;
+use rookery_metadata::{MAX_ACK_TIMEOUT_S, MAX_DELIVERIES, PARTITION_BYTES};
 use rookery_proto::admin;
 
-use super::actions::{create, delete, describe, list, purge};
+use super::actions::{create, delete, describe, list, purge, update};
 use crate::api::Catalog;
 use crate::api::grpc::grpc;
 use crate::api::rest::fields::{BROKER, Field, Kind, NAMESPACE, body, path, required};
@@ -19,6 +19,16 @@ view!(admin::Queue as "Queue", |it| {
     partitions,
     /// Bytes that may wait in each partition. As many may be kept for replays.
     partition_bytes,
+    /// A delivery fails if it is not acknowledged within so many seconds. 0: no timeout.
+    ack_timeout_s,
+    /// A message becomes a dead letter after so many failed deliveries. 0: no limit.
+    max_deliveries,
+    /// Whether a delivery fails if its PUBACK has an error code.
+    retry_on_error,
+    /// What a full partition does. `broker`: what the broker's limit `queue_full` says.
+    when_full,
+    /// Whether it has no consumers, and keeps messages only for replays.
+    replay_only,
     /// `ready`, or `unknown` if no node has reported some partition. Then the numbers are too low, and the lists empty.
     state,
     /// Messages that no worker has finished.
@@ -64,12 +74,34 @@ const BYTES: Field = body(
     Kind::Number { min: *PARTITION_BYTES.start(), max: *PARTITION_BYTES.end() },
     "Bytes that may wait in each partition; 1 GiB if it is not given. As many may be kept for replays.",
 );
+const ACK_TIMEOUT: Field = body(
+    "ack_timeout_s",
+    Kind::Number { min: 0, max: MAX_ACK_TIMEOUT_S as u64 },
+    "A delivery fails if the consumer does not acknowledge it within so many seconds. 0: no timeout.",
+);
+const DELIVERIES: Field = body(
+    "max_deliveries",
+    Kind::Number { min: 0, max: MAX_DELIVERIES as u64 },
+    "A message becomes a dead letter after so many failed deliveries. 0: no limit.",
+);
+const RETRY: Field = body("retry_on_error", Kind::Flag, "A delivery fails if its PUBACK has an error code.");
+const WHEN_FULL: Field = body(
+    "when_full",
+    Kind::Word(&["broker", "drop_newest", "drop_oldest", "refuse"]),
+    "What a full partition does. `broker`: what the broker's limit `queue_full` says.",
+);
+const REPLAY_ONLY: Field = body(
+    "replay_only",
+    Kind::Flag,
+    "The queue has no consumers, and keeps messages only for replays. It needs a retention period.",
+);
 
 pub fn register(catalog: &mut Catalog) {
     grpc!(catalog, admin::queues_server::{Queues, QueuesServer} {
         create(CreateQueueRequest) -> Queue;
         list(ListQueuesRequest) -> ListQueuesResponse { queues };
         describe(QueueRequest) -> Queue;
+        update(UpdateQueueRequest) -> Queue;
         purge(QueueRequest) -> Queue;
         delete(QueueRequest) -> DeleteQueueResponse {};
     });
@@ -85,10 +117,28 @@ pub fn register(catalog: &mut Catalog) {
             keep_s: KEEP,
             partitions: PARTITIONS,
             partition_bytes: BYTES,
+            ack_timeout_s: ACK_TIMEOUT,
+            max_deliveries: DELIVERIES,
+            retry_on_error: RETRY,
+            when_full: WHEN_FULL,
+            replay_only: REPLAY_ONLY,
         });
         /// Describes a queue, with its depth, its lag and its positions.
         GET BROKER_PATH "/queues/{queue}", describeQueue:
             describe(QueueRequest { namespace: NAMESPACE, broker: BROKER, name: NAME });
+        /// Changes the settings that are given. After the answer, all partitions and nodes use them.
+        PATCH BROKER_PATH "/queues/{queue}", updateQueue: update(UpdateQueueRequest {
+            namespace: NAMESPACE,
+            broker: BROKER,
+            name: NAME,
+            keep_s: Field { doc: "How long messages are kept for replays, seconds. It cannot change from or to 0.", ..KEEP },
+            partition_bytes: Field { doc: "Bytes that may wait in each partition. As many may be kept for replays.", ..BYTES },
+            ack_timeout_s: ACK_TIMEOUT,
+            max_deliveries: DELIVERIES,
+            retry_on_error: RETRY,
+            when_full: WHEN_FULL,
+            replay_only: REPLAY_ONLY,
+        });
         /// Removes all messages of a queue, also those that are kept for replays.
         POST BROKER_PATH "/queues/{queue}/purge", purgeQueue:
             purge(QueueRequest { namespace: NAMESPACE, broker: BROKER, name: NAME });

@@ -7,6 +7,7 @@ macro_rules! embed {
 const FILES: &[(&str, &str)] = embed![
     "admin/access.js",
     "admin/audit.js",
+    "admin/backlog.js",
     "admin/delivery.js",
     "admin/hooks.js",
     "admin/resource.js",

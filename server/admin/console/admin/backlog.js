@@ -1,0 +1,124 @@
+// The messages that wait in a queue, or for a client, a push subscription or a bridge.
+
+import { call } from "../api.js";
+import { h } from "../dom.js";
+import { count, decoded, oneLine, size, time } from "../format.js";
+import { inBroker } from "../forms/command.js";
+import { action } from "../forms/dialog.js";
+import { live, refresh } from "../poll.js";
+import { href, may } from "../session.js";
+import { Pager, card, facts, mono, muted, payloadBlock, row, table } from "../widgets.js";
+import { EVERY_MS } from "./resource.js";
+
+/** @import {Child} from "../dom.js" */
+/** @import {BacklogMessage, Operations} from "../operations" */
+/** @import {Scope, Visit} from "../session.js" */
+/** @typedef {Operations["listBacklog"]["request"]["kind"]} Kind */
+/** @typedef {Scope & {kind: Kind, name: string}} Backlog */
+
+const PER_PAGE = 50;
+const PREVIEW_BYTES = 80;
+/** A page shows no more of one payload. */
+const SHOWN_BYTES = 65_536;
+/** @type {Record<Kind, {page: string, title: string}>} */
+const KINDS = {
+  queue: { page: "queues", title: "Messages in the queue" },
+  client: { page: "clients", title: "Messages for the client" },
+  push: { page: "push", title: "Messages for the push subscription" },
+  link: { page: "links", title: "Messages for the bridge" },
+};
+
+/** @param {Kind} kind @param {string} name @param {string} [message] */
+const address = (kind, name, message = "") => href(KINDS[kind].page, { kind, backlog: name, message });
+
+/** @param {Kind} kind @param {string} name @param {string} [text] */
+export const backlogLink = (kind, name, text = "Messages") =>
+  h("a", { class: "button", href: address(kind, name) }, text);
+
+/** @param {Backlog} backlog */
+function lossWarning({ kind }) {
+  const disconnects = kind === "queue" ? "" : " If its reader is connected, it is disconnected, and keeps its session.";
+  return `This cannot be undone.${disconnects}`;
+}
+
+/** @param {Backlog} backlog @param {string} id */
+function removal(backlog, id) {
+  return action("Remove", "removeFromBacklog", {
+    title: `Remove the message ${id}`,
+    warning: lossWarning(backlog),
+    request: { ...backlog, ids: [id] },
+    command: inBroker(backlog, `backlog remove ${backlog.kind}`, [backlog.name, id]),
+  });
+}
+
+/** @param {BacklogMessage} message */
+const payloadOf = (message) => decoded({ ...message, payload_bytes: message.bytes });
+
+/** @param {Backlog} backlog @param {AbortSignal} signal */
+function list(backlog, signal) {
+  const { kind, name } = backlog;
+  const pager = new Pager(refresh);
+  return live(signal, EVERY_MS, async () => {
+    const page = { after: pager.position, limit: PER_PAGE, payload_bytes: PREVIEW_BYTES };
+    const found = await call("listBacklog", { ...backlog, ...page });
+    const purge = action("Purge", "purgeBacklog", {
+      title: `Purge ${count(found.total, "message")} of ${name}`,
+      warning: lossWarning(backlog),
+      request: { ...backlog, end: found.end },
+      command: inBroker(backlog, `backlog purge ${kind}`, [name]),
+    });
+    const messages = table(found.messages, pager.position ? "No more." : "No messages wait.", (message) => ({
+      ID: h("a", { href: address(kind, name, message.id) }, message.id),
+      Topic: message.readable ? mono(message.topic) : "unreadable",
+      QoS: message.qos,
+      Size: size(message.bytes),
+      Queued: time(message.queued_on),
+      Payload: may("user") && mono(oneLine(payloadOf(message))),
+      Actions: removal(backlog, message.id),
+    }));
+    return card(
+      `${KINDS[kind].title} ${name}`,
+      found.total > 0 && purge,
+      muted(`${count(found.total, "message")}, ${size(found.total_bytes)}.`),
+      messages,
+      pager.buttons(found.next),
+    );
+  });
+}
+
+/** @param {Backlog} backlog @param {string} id */
+async function details(backlog, id) {
+  // The ID is also a position in the list, which can cut the payload.
+  const found = await call("listBacklog", { ...backlog, after: id, limit: 1, payload_bytes: SHOWN_BYTES });
+  const message = found.messages.find((it) => it.id === id);
+  if (!message) return card(`Message ${id}`, [], muted("It was delivered or removed."));
+  const about = facts({
+    Topic: mono(message.topic),
+    QoS: message.qos,
+    Size: size(message.bytes),
+    Queued: time(message.queued_on),
+    Expires: time(message.expires_on),
+    "Content type": message.content_type,
+    "Response topic": message.response_topic,
+    "Correlation data": message.correlation_data ?? message.correlation_data_base64,
+    "User properties": message.user_properties?.map(([name, value]) => h("div", {}, mono(`${name}: ${value}`))),
+  });
+  const payload = may("user") ? payloadBlock(payloadOf(message)) : muted("A viewer sees no payloads.");
+  return card(`Message ${id}`, removal(backlog, id), about, payload);
+}
+
+/**
+ * Shows the backlog that the URL names, or else `page`.
+ * @param {(visit: Visit) => Child} page @returns {(visit: Visit) => Child}
+ */
+export const orBacklog = (page) => (visit) => {
+  const { scope, query, signal } = visit;
+  const kind = /** @type {Kind} */ (query.get("kind"));
+  const name = query.get("backlog");
+  if (!name || !Object.hasOwn(KINDS, kind)) return page(visit);
+  const backlog = { ...scope, kind, name };
+  const id = query.get("message");
+  if (!id) return [row(h("a", { href: href(KINDS[kind].page) }, "← Back")), list(backlog, signal)];
+  const back = row(h("a", { href: address(kind, name) }, "← All messages"));
+  return [back, live(signal, EVERY_MS, () => details(backlog, id))];
+};

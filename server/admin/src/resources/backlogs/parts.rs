@@ -1,0 +1,114 @@
+//! Finds the queues in shards that make up a backlog, and names places in them.
+
+use std::fmt;
+
+use rookery_base::ids::{BrokerId, ClientId, QueueId};
+use rookery_base::level::Level;
+use rookery_metadata::{Name, Remote};
+use rookery_query::Query;
+use rookery_shard::{Backlog, ClaimKey};
+
+use crate::api::parse::{BrokerRef, name_in, word};
+use crate::api::{ApiError, ApiResult, Caller, broker_by_id};
+
+/// What a backlog belongs to.
+#[derive(Clone, Debug)]
+pub enum Owner {
+    Queue(Name),
+    Client(ClientId),
+    Push(Name),
+    Link(Name),
+}
+
+/// The words for the kinds of owners.
+pub const KINDS: &[&str] = &["queue", "client", "push", "link"];
+
+impl Owner {
+    pub fn parse(kind: &str, name: &str) -> ApiResult<Self> {
+        let kinds = Vec::from_iter(KINDS.iter().map(|kind| (*kind, *kind)));
+        match word("kind", kind, &kinds)? {
+            Some("queue") => Ok(Self::Queue(name_in("name", name)?)),
+            Some("client") if name.is_empty() => Err(ApiError::invalid("the client ID is missing")),
+            Some("client") => Ok(Self::Client(name.into())),
+            Some("push") => Ok(Self::Push(name_in("name", name)?)),
+            Some("link") => Ok(Self::Link(name_in("name", name)?)),
+            _ => Err(ApiError::invalid(format!("kind must be one of {}", KINDS.join(", ")))),
+        }
+    }
+
+    /// The parts of the backlog. A named queue has one for each partition, and a link one for each of its brokers that
+    /// the caller may see.
+    pub fn parts(&self, caller: &Caller, of: &BrokerRef) -> ApiResult<Vec<Backlog>> {
+        let state = &caller.state;
+        let broker = caller.broker(of)?.id;
+        if state.level() < Level::WORK_QUEUES {
+            return Err(ApiError::precondition(
+                "backlogs can be read and changed once every node runs 0.3.0 or later: `rookery cluster members` shows \
+                 the versions",
+            ));
+        }
+        let session = |broker: BrokerId, client: ClientId| Backlog::Session(ClaimKey { broker, client });
+        Ok(match self {
+            Self::Queue(name) => {
+                let keys = state.find_queue(broker, name)?.partition_keys();
+                keys.map(|client| Backlog::Jobs(ClaimKey { broker, client })).collect()
+            }
+            Self::Client(client) => vec![session(broker, client.clone())],
+            Self::Push(name) => vec![session(broker, state.find_push(broker, name)?.client_id())],
+            Self::Link(name) => {
+                let link = state.find_link(broker, name)?;
+                let mut parts = vec![session(broker, link.client_id())];
+                if let Remote::Broker(other) = link.remote
+                    && broker_by_id(state, other).is_ok_and(|(namespace, _)| caller.covers(namespace))
+                {
+                    parts.push(session(other, link.client_id()));
+                }
+                parts
+            }
+        })
+    }
+}
+
+impl fmt::Display for Owner {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Queue(name) => write!(f, "queue {name}"),
+            Self::Client(client) => write!(f, "client {client:?}"),
+            Self::Push(name) => write!(f, "push subscription {name}"),
+            Self::Link(name) => write!(f, "bridge {name}"),
+        }
+    }
+}
+
+/// The reply of the leader of a part's shard.
+pub async fn ask<Q: Query>(caller: &Caller, part: &Backlog, query: Q) -> Option<Q::Reply> {
+    let ClaimKey { broker, client } = part.key();
+    caller.queries.ask_leader(caller.state.group_of_client(*broker, client), query).await
+}
+
+/// A place in a backlog. As text, it is the ID of the message there.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Place {
+    /// The index in [`Owner::parts`].
+    pub part: usize,
+    /// Keeps an old ID from naming a message of a later session with the same client ID.
+    pub queue: QueueId,
+    pub position: u64,
+}
+
+impl Place {
+    /// `None` unless the text is a place in a backlog with so many `parts`.
+    pub fn parse(text: &str, parts: usize) -> Option<Self> {
+        let (part, rest) = text.split_once('-')?;
+        let (queue, position) = rest.split_once('-')?;
+        let place =
+            Self { part: part.parse().ok()?, queue: QueueId(queue.parse().ok()?), position: position.parse().ok()? };
+        (place.part < parts && place.position < u64::MAX).then_some(place)
+    }
+}
+
+impl fmt::Display for Place {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}-{}", self.part, self.queue.0, self.position)
+    }
+}

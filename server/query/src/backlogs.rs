@@ -1,0 +1,131 @@
+//! Queries about the messages of one queue. Only the leader of its shard replies, see [`Queries::ask_leader`].
+
+use std::ops::Range;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use rookery_base::clock::UnixMillis;
+use rookery_base::ids::{GroupId, QueueId};
+use rookery_broker::mqtt::session::{Dequeued, stamp};
+use rookery_cluster::feeds::{BacklogEntry, BacklogHead};
+use rookery_shard::{Backlog, Delivery, QueuedMessage, Removal, Removed};
+use serde::{Deserialize, Serialize};
+
+use crate::{Numbered, PROMPT, Queries, Query};
+
+/// The deadline of a query that reads from a disk.
+const READING: Duration = Duration::from_secs(10);
+
+/// The queue of a backlog, if there is one.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct FindBacklog(pub Backlog);
+
+impl Numbered for FindBacklog {
+    const NUMBER: u8 = 20;
+    const DEADLINE: Duration = PROMPT;
+    type Response = Option<BacklogHead>;
+}
+
+/// The first messages of a backlog within some positions.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct ReadBacklog {
+    /// The backlog.
+    pub backlog: Backlog,
+    /// The reply is empty unless the backlog has this queue.
+    pub queue: QueueId,
+    /// The positions.
+    pub positions: Range<u64>,
+    /// Maximum number of messages.
+    pub messages: usize,
+    /// The leader stops once the messages that it has read have so many bytes.
+    pub bytes: usize,
+    /// Each payload is cut to so many bytes.
+    pub payload_bytes: usize,
+}
+
+impl Numbered for ReadBacklog {
+    const NUMBER: u8 = 21;
+    const DEADLINE: Duration = READING;
+    type Response = Vec<SeenEntry>;
+}
+
+/// Removes messages. Repeating it is safe.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct RemoveFromBacklog(pub Removal);
+
+impl Numbered for RemoveFromBacklog {
+    const NUMBER: u8 = 22;
+    const DEADLINE: Duration = READING;
+    type Response = Removed;
+}
+
+/// A position of a backlog that has a message.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct SeenEntry {
+    /// The position.
+    pub position: u64,
+    /// What it counts towards [`ReadBacklog::bytes`].
+    pub stored_bytes: usize,
+    /// `None` if the message cannot be read now.
+    pub message: Option<SeenMessage>,
+}
+
+/// A queued message.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct SeenMessage {
+    /// Its topic.
+    pub topic: String,
+    /// The QoS with which it is queued.
+    pub qos: u8,
+    /// RETAIN as it was published.
+    pub retain: bool,
+    /// When it was queued.
+    pub queued_at: UnixMillis,
+    /// When it expires.
+    pub expires_at: Option<UnixMillis>,
+    /// Its properties, as `MessageProperties::from_forwardable` reads them.
+    pub properties: Bytes,
+    /// The beginning of its payload.
+    pub payload: Bytes,
+    /// The size of the whole payload.
+    pub payload_bytes: u64,
+}
+
+impl SeenEntry {
+    /// Decodes an entry, and cuts its payload to `payload_bytes`.
+    pub fn of(entry: &BacklogEntry, payload_bytes: usize) -> Self {
+        let stored = entry.message.as_ref();
+        Self {
+            position: entry.position,
+            stored_bytes: stored.map_or(0, |it| it.body.len()),
+            message: stored.and_then(|it| SeenMessage::of(it.tag, &it.body, payload_bytes)),
+        }
+    }
+}
+
+impl SeenMessage {
+    fn of(tag: u64, body: &Bytes, payload_bytes: usize) -> Option<Self> {
+        let queued = QueuedMessage::decode(body)?;
+        let message = Dequeued::of(&queued, None)?.message;
+        let mut properties = BytesMut::new();
+        stamp::removed(message.properties).copy_to(&mut properties);
+        Some(Self {
+            topic: queued.topic.to_owned(),
+            qos: Delivery::of_tag(tag).qos.min(message.qos as u8),
+            retain: message.retain,
+            queued_at: queued.queued_at,
+            expires_at: queued.expires(),
+            properties: properties.freeze(),
+            payload: body.slice_ref(&message.payload[..message.payload.len().min(payload_bytes)]),
+            payload_bytes: message.payload.len() as u64,
+        })
+    }
+}
+
+impl Queries {
+    /// The reply of a shard's leader. All live nodes of the shard's cell are asked, and the others stay silent.
+    pub async fn ask_leader<Q: Query>(&self, shard: GroupId, query: Q) -> Option<Q::Reply> {
+        let nodes = self.view().live_in(shard.cell()).collect();
+        self.in_home(shard.cell()).ask_until(nodes, query, |_| true).await.by_node.into_values().next()
+    }
+}

@@ -1,0 +1,60 @@
+//! Listing, reading and removing queued messages, through a node that leads only some of their shards.
+
+use rookery_broker::mqtt::codec::QoS;
+use serde_json::{Value, json};
+use tokio::net::TcpListener;
+
+use super::queues::cli;
+use crate::harness::{connect, credentials, next_message, three};
+use crate::mqtt::sessions::session;
+
+fn column<'a>(rows: &'a Value, name: &str) -> Vec<&'a str> {
+    rows.as_array().expect("a list").iter().map(|row| row[name].as_str().unwrap_or("-")).collect()
+}
+
+#[tokio::test]
+#[ignore = "cluster: a further cluster with queues"]
+async fn an_operator_reads_and_removes_the_messages_of_a_queue_a_session_and_a_push_subscription() {
+    let cluster = three().await;
+    cli(&cluster, "queue create jobs --filter t/# --partitions 3").await;
+    assert_eq!(cli(&cluster, "queue update jobs --max-deliveries 5").await["max_deliveries"], 5);
+    let server = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let at = server.local_addr().expect("it is bound");
+    cli(&cluster, &format!("push create hook --filter t/# --url http://{at}")).await;
+    cli(&cluster, "push pause hook").await;
+    let [writer, device] = credentials(&cluster).try_into().expect("dev issues two credentials");
+    let (mut silent, _) = session(&cluster, 2, &device, |_| {}).await;
+    silent.subscribe(&[("t/#", QoS::ExactlyOnce)]).await.expect("is granted");
+    let mut publisher = connect(&cluster, 3, &writer).await;
+    let mut publish = async |topic: &str, payload: &'static [u8]| {
+        assert!(!publisher.publish(topic, payload, QoS::ExactlyOnce, false).await.expect("is answered").is_error());
+    };
+    for (topic, payload) in [("t/1", &b"one"[..]), ("t/2", b"\xff\x00"), ("t/3", b"three")] {
+        publish(topic, payload).await;
+    }
+
+    // The client has not read its socket, so all three are in flight.
+    let backlog = format!("client {}", device.0);
+    let listed = cli(&cluster, &format!("backlog list {backlog}")).await;
+    assert_eq!(column(&listed, "payload"), ["one", "-", "three"]);
+    let binary = column(&listed, "id")[1];
+    assert_eq!(cli(&cluster, &format!("backlog get {backlog} {binary}")).await["payload_base64"], "/wA=");
+    let removed = cli(&cluster, &format!("backlog remove {backlog} {binary}")).await;
+    assert_eq!(removed, json!({"removed": 1, "disconnected": true}));
+    drop(silent);
+    let (mut resumed, connack) = session(&cluster, 1, &device, |_| {}).await;
+    assert!(connack.session_present);
+    publish("t/4", b"four").await;
+    for payload in ["one", "three", "four"] {
+        assert_eq!(next_message(&mut resumed).await.1, payload);
+    }
+
+    for backlog in ["queue jobs", "push hook"] {
+        let listed = cli(&cluster, &format!("backlog list {backlog}")).await;
+        let mut topics = column(&listed, "topic");
+        topics.sort_unstable();
+        assert_eq!(topics, ["t/1", "t/2", "t/3", "t/4"], "{backlog}");
+        assert_eq!(cli(&cluster, &format!("backlog purge {backlog}")).await["removed"], 4, "{backlog}");
+        assert_eq!(cli(&cluster, &format!("backlog list {backlog}")).await, json!([]), "{backlog}");
+    }
+}
