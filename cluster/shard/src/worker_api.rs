@@ -34,7 +34,7 @@ pub use self::feeds::{FeedEvent, FeedOrder, FeedPort, OpenPublishes, QueueState,
 pub use self::interest::{Holder, InterestChange, Need};
 pub use self::interest_table::InterestTable;
 pub use self::jobs::{Consumer, ConsumerOrder, ConsumerTerms, Job, JobCredit, JobId, JobTerms, Membership};
-pub use self::partitions::SeenPartition;
+pub use self::partitions::{PartitionFailures, SeenPartition};
 pub use self::queue_reports::{Fate, QueueReport, QueueReports, ReportedMessages};
 pub use self::refusals::{REFUSALS_PER_ANSWER, RefusalsWanted, SeenRefusal};
 pub use self::trace::{TRACE_ABANDONED, TRACED_TEXT, TRACES_OF_BROKER, TraceWanted, TracedStep, cut, readiness};

@@ -3,9 +3,12 @@
 use std::ops::Range;
 
 use rookery_base::blocking::spawn_blocking;
-use rookery_base::ids::{Epoch, GroupId, QueueId};
-use rookery_shard::{Backlog, Command, Outcome, QueueSize, QueuedMessage, Removal, Removed};
-use rookery_storage::messages::{Amount, Key, Message};
+use rookery_base::clock::UnixMillis;
+use rookery_base::ids::{BrokerId, ClientId, Epoch, GroupId, QueueId};
+use rookery_shard::{
+    Backlog, ClaimKey, Command, Drops, Outcome, QueueSize, QueuedMessage, Removal, Removed, StoredMessage,
+};
+use rookery_storage::messages::{Amount, Key, Message, Positions};
 use serde::{Deserialize, Serialize};
 
 use super::Feeds;
@@ -15,6 +18,12 @@ use super::replica::Replica;
 const MEASURED_MESSAGES: u64 = 1000;
 /// It stops reading after so many bytes.
 const MEASURED_BYTES: u64 = 64 << 20;
+/// What one command sends back from the dead letters. The last message may exceed the bytes.
+const RETRY_BATCH: Amount = Amount { messages: 1000, bytes: 256 << 10 };
+/// Most such commands for one request, so that the reply comes in time.
+const RETRY_BATCHES: usize = 16;
+/// For how long after its last drop a broker is among [`Feeds::recent_drops`], milliseconds.
+const RECENT_MILLIS: u64 = 3_600_000;
 
 /// The queue of a backlog at one moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,6 +36,8 @@ pub struct BacklogHead {
     pub size: QueueSize,
     /// See [`ShardState::reader_of`](rookery_shard::ShardState::reader_of).
     pub reader: Option<Epoch>,
+    /// The messages that it has dropped at a limit.
+    pub drops: Option<Drops>,
 }
 
 /// A message of a backlog.
@@ -36,6 +47,30 @@ pub struct BacklogEntry {
     pub position: u64,
     /// `None` if the store cannot read the message now.
     pub message: Option<Message>,
+    /// How often a consumer of a named queue has got it without acknowledging it.
+    pub deliveries: u32,
+}
+
+/// The result of sending dead letters back.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Retried {
+    /// The number of dead letters that are jobs again.
+    pub moved: u64,
+    /// The number of selected ones that are still dead letters.
+    pub remaining: u64,
+    /// Whether the partition had no room for the next one.
+    pub is_full: bool,
+}
+
+/// The last message that a queue of one broker has dropped at a limit, in one shard.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastDrop {
+    /// The cluster time.
+    pub at: UnixMillis,
+    /// The broker.
+    pub broker: BrokerId,
+    /// The client, the shared subscription or the partition.
+    pub owner: ClientId,
 }
 
 impl Feeds {
@@ -53,7 +88,13 @@ impl Feeds {
         let (_, replica) = self.leading(backlog).await?;
         Some(replica.read(|state| {
             let (id, queue) = state.backlog(backlog)?;
-            Some(BacklogHead { queue: id, next: queue.next(), size: queue.size(), reader: state.reader_of(backlog) })
+            Some(BacklogHead {
+                queue: id,
+                next: queue.next(),
+                size: queue.size(),
+                reader: state.reader_of(backlog),
+                drops: queue.drops(),
+            })
         }))
     }
 
@@ -87,6 +128,49 @@ impl Feeds {
             _ => None,
         }
     }
+
+    /// Moves dead letters of a partition to the end of its jobs, if they are in this `queue`. Moves a bounded number, the
+    /// oldest first. `None` if this node does not lead the partition's shard, or if the outcome is unknown.
+    pub async fn retry_dead_letters(&self, key: ClaimKey, queue: QueueId, positions: Positions) -> Option<Retried> {
+        let backlog = Backlog::DeadLetters(key);
+        let (shard, replica) = self.leading(&backlog).await?;
+        let mut retried = Retried::default();
+        if !replica.has_queue(&backlog, queue) {
+            return Some(retried);
+        }
+        let mut unread = positions.clone();
+        for _ in 0..RETRY_BATCHES {
+            let reader = replica.clone();
+            let batch;
+            (batch, unread) = spawn_blocking(move || reader.read_batch(queue, unread)).await.ok()?;
+            if batch.is_empty() {
+                break;
+            }
+            let applied = self.0.config.consensus.propose(shard, Command::Move(queue, batch).encode()).await.ok()?;
+            let Ok(Outcome::Moves { moved, is_full }) = Outcome::decode(&applied.outcome) else { return None };
+            retried.moved += moved;
+            retried.is_full = is_full;
+            if is_full {
+                break;
+            }
+        }
+        let waiting = replica.read(|state| state.queue(queue).map(|it| it.waiting().clone())).unwrap_or_default();
+        retried.remaining = waiting.count() - waiting.without(&positions).count();
+        Some(retried)
+    }
+
+    /// The drops of the last hour in the shards that this node leads: the last one for each shard and broker.
+    pub fn recent_drops(&self) -> Vec<LastDrop> {
+        let Some(now) = self.0.config.host.time() else { return Vec::new() };
+        let mut drops = Vec::new();
+        for (_, replica) in self.led() {
+            replica.read(|state| {
+                let recent = state.last_drops().filter(|(_, at, _)| now.0.abs_diff(at.0) < RECENT_MILLIS);
+                drops.extend(recent.map(|(broker, at, owner)| LastDrop { at, broker, owner: owner.clone() }));
+            });
+        }
+        drops
+    }
 }
 
 impl Replica {
@@ -115,14 +199,40 @@ impl Replica {
             positions.start = span.start + read.len().max(1) as u64;
             // The store may also lack the message because a consumer has just acknowledged it.
             if read.is_empty() && self.first_span(queue, &(span.start..positions.start)).is_some() {
-                entries.push(BacklogEntry { position: span.start, message: None });
+                entries.push(BacklogEntry { position: span.start, message: None, deliveries: 0 });
             }
             for (position, message) in (span.start..).zip(read) {
                 bytes += message.body.len();
-                entries.push(BacklogEntry { position, message: Some(message) });
+                entries.push(BacklogEntry { position, message: Some(message), deliveries: 0 });
             }
         }
+        self.read(|state| {
+            for entry in &mut entries {
+                entry.deliveries = state.queue(queue).map_or(0, |it| it.attempts(entry.position).deliveries);
+            }
+        });
         entries
+    }
+
+    /// The first [`RETRY_BATCH`] of the readable messages at `positions`, and the positions behind them. Blocks.
+    fn read_batch(&self, queue: QueueId, mut positions: Positions) -> (Vec<StoredMessage>, Positions) {
+        let mut batch = Vec::new();
+        let mut room = RETRY_BATCH;
+        while room.messages > 0
+            && room.bytes > 0
+            && let Some(range) = positions.ranges().first().cloned()
+        {
+            let entries = self.read_entries(queue, range.clone(), room);
+            positions.remove_before(entries.last().map_or(range.end, |last| last.position + 1));
+            for BacklogEntry { position, message, .. } in entries {
+                room.messages -= 1;
+                if let Some(Message { tag, body }) = message {
+                    room.bytes = room.bytes.saturating_sub(body.len());
+                    batch.push(StoredMessage { position, tag, body });
+                }
+            }
+        }
+        (batch, positions)
     }
 
     /// See [`Removal::sizes`]. Blocks.

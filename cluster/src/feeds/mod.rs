@@ -48,7 +48,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
 use self::appender::Appender;
-pub use self::backlogs::{BacklogEntry, BacklogHead};
+pub use self::backlogs::{BacklogEntry, BacklogHead, LastDrop, Retried};
 pub use self::inspect::{MessagesCursor, MessagesPart, copy_messages, with_dates};
 use self::link::Link;
 pub use self::pins::{PinError, PinId, PinStep};

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use rookery_base::ids::{BrokerId, GroupId, LogIndex};
 use rookery_base::topics::{NamedQueue, Partition};
-use rookery_shard::worker_api::SeenPartition;
+use rookery_shard::worker_api::{PartitionFailures, SeenPartition};
 use rookery_shard::{ClaimKey, Command, Outcome, QueuedMessage, ShardState};
 use rookery_storage::messages::{Amount, Key};
 
@@ -64,6 +64,7 @@ pub(super) fn see(config: &FeedsConfig, replica: &Replica, broker: Option<Broker
             replica.source.dispatch(|it| (it.load(key, queue), Vec::from_iter(it.replays.positions(key))));
         let behind = replays.iter().min().into_iter().flat_map(|slowest| replayed.waiting().within(*slowest..u64::MAX));
         let oldest = replica.source.oldest.lock().get(key).map(|(_, at)| *at).filter(|_| queue.size().messages > 0);
+        let dead_letters = state.dead_letters_of(key).map(|(_, queue)| queue.size()).unwrap_or_default();
         Some(SeenPartition {
             broker: key.broker,
             queue: id,
@@ -80,6 +81,12 @@ pub(super) fn see(config: &FeedsConfig, replica: &Replica, broker: Option<Broker
             kept_bytes: kept.bytes,
             first: replayed.first(),
             next: replayed.next(),
+            failures: PartitionFailures {
+                retrying: queue.attempted() as u64,
+                dead_letters: dead_letters.messages,
+                dead_letter_bytes: dead_letters.bytes,
+                drops: queue.drops(),
+            },
         })
     };
     replica.read(|state| {

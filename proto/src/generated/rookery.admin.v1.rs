@@ -1387,6 +1387,14 @@ pub struct Client {
     /// The names of nodes that did not answer; only in the answer to Describe.
     #[prost(string, repeated, tag = "18")]
     pub absent: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Messages that its session's queue has dropped at a limit, and the times of the first and the last one (RFC 3339; empty:
+    /// none); only in the answer to Describe.
+    #[prost(uint64, tag = "19")]
+    pub dropped: u64,
+    #[prost(string, tag = "20")]
+    pub first_dropped_on: ::prost::alloc::string::String,
+    #[prost(string, tag = "21")]
+    pub last_dropped_on: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ClientSubscription {
@@ -1807,6 +1815,21 @@ pub struct Queue {
     pub when_full: ::prost::alloc::string::String,
     #[prost(bool, tag = "25")]
     pub replay_only: bool,
+    /// Those among `messages` that were delivered without an acknowledgement, and will be delivered again.
+    #[prost(uint64, tag = "26")]
+    pub retrying: u64,
+    /// Dead letters, and their bytes. `messages` does not count them.
+    #[prost(uint64, tag = "27")]
+    pub dead_letters: u64,
+    #[prost(uint64, tag = "28")]
+    pub dead_letter_bytes: u64,
+    /// Messages that it has dropped at a limit, and the times of the first and the last one (RFC 3339; empty: none).
+    #[prost(uint64, tag = "29")]
+    pub dropped: u64,
+    #[prost(string, tag = "30")]
+    pub first_dropped_on: ::prost::alloc::string::String,
+    #[prost(string, tag = "31")]
+    pub last_dropped_on: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreateQueueRequest {
@@ -1970,6 +1993,9 @@ pub struct BacklogMessage {
     /// RFC 3339; empty: never.
     #[prost(string, tag = "5")]
     pub expires_on: ::prost::alloc::string::String,
+    /// Only for the kind "queue": how often a consumer has got it without acknowledging it. A delivery in progress does not count.
+    #[prost(uint32, optional, tag = "6")]
+    pub deliveries: ::core::option::Option<u32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetBacklogMessageRequest {
@@ -2024,6 +2050,35 @@ pub struct RemoveFromBacklogReply {
     /// Whether it has closed the connection that was reading the backlog.
     #[prost(bool, tag = "2")]
     pub disconnected: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RetryDeadLettersRequest {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub broker: ::prost::alloc::string::String,
+    /// The name of the queue.
+    #[prost(string, tag = "4")]
+    pub name: ::prost::alloc::string::String,
+    /// Either 1 to 1,000 IDs, or the `end` of a reply to List for all dead letters before it.
+    #[prost(string, repeated, tag = "5")]
+    pub ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, tag = "6")]
+    pub end: ::prost::alloc::string::String,
+    #[prost(string, tag = "15")]
+    pub request_id: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RetryDeadLettersReply {
+    /// How many dead letters this call has sent back.
+    #[prost(uint64, tag = "1")]
+    pub retried: u64,
+    /// How many of the selected ones are left. One call moves about 4 MiB for each partition: repeat it while it moves any.
+    #[prost(uint64, tag = "2")]
+    pub remaining: u64,
+    /// Whether a partition had no room for the rest.
+    #[prost(bool, tag = "3")]
+    pub full: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Link {
@@ -10067,8 +10122,8 @@ pub mod backlogs_client {
     use tonic::codegen::http::Uri;
     /// The messages that wait in a named queue, or for a client's session, a push subscription or a link.
     ///
-    /// Each request names a backlog by `kind` and `name`. The kind is "queue", "client", "push" or "link". The name is that of
-    /// the queue, push subscription or link, or the client ID. `namespace` and `broker` are names or IDs.
+    /// Each request names a backlog by `kind` and `name`. The kind is "queue", "dead-letters" (of a queue), "client", "push" or
+    /// "link". The name is that of the queue, push subscription or link, or the client ID. `namespace` and `broker` are names or IDs.
     #[derive(Debug, Clone)]
     pub struct BacklogsClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -10246,6 +10301,31 @@ pub mod backlogs_client {
                 .insert(GrpcMethod::new("rookery.admin.v1.Backlogs", "Purge"));
             self.inner.unary(req, path, codec).await
         }
+        /// Sends dead letters back to the end of their queue, where their deliveries count from 0 again.
+        pub async fn retry(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RetryDeadLettersRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RetryDeadLettersReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.Backlogs/Retry",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.Backlogs", "Retry"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -10290,11 +10370,19 @@ pub mod backlogs_server {
             tonic::Response<super::RemoveFromBacklogReply>,
             tonic::Status,
         >;
+        /// Sends dead letters back to the end of their queue, where their deliveries count from 0 again.
+        async fn retry(
+            &self,
+            request: tonic::Request<super::RetryDeadLettersRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RetryDeadLettersReply>,
+            tonic::Status,
+        >;
     }
     /// The messages that wait in a named queue, or for a client's session, a push subscription or a link.
     ///
-    /// Each request names a backlog by `kind` and `name`. The kind is "queue", "client", "push" or "link". The name is that of
-    /// the queue, push subscription or link, or the client ID. `namespace` and `broker` are names or IDs.
+    /// Each request names a backlog by `kind` and `name`. The kind is "queue", "dead-letters" (of a queue), "client", "push" or
+    /// "link". The name is that of the queue, push subscription or link, or the client ID. `namespace` and `broker` are names or IDs.
     #[derive(Debug)]
     pub struct BacklogsServer<T> {
         inner: Arc<T>,
@@ -10536,6 +10624,51 @@ pub mod backlogs_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = PurgeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/rookery.admin.v1.Backlogs/Retry" => {
+                    #[allow(non_camel_case_types)]
+                    struct RetrySvc<T: Backlogs>(pub Arc<T>);
+                    impl<
+                        T: Backlogs,
+                    > tonic::server::UnaryService<super::RetryDeadLettersRequest>
+                    for RetrySvc<T> {
+                        type Response = super::RetryDeadLettersReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RetryDeadLettersRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Backlogs>::retry(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RetrySvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -190,7 +190,7 @@ fn handlers(metadata: &Metadata) -> Handlers {
     table.add(&(), async |(), _, _: HubCommand| Some(viewers::refusals()));
     table.add(&(), async |(), _, asked: ClientsAsked| Some(clients::answer(&asked)));
     table.add(metadata, async |metadata, _, PushStatus(broker)| Some(pushes::answer(&metadata.view(), broker)));
-    backlogs::add_handlers(&mut table);
+    backlogs::add_handlers(&mut table, metadata);
     table
 }
 

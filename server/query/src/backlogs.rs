@@ -1,5 +1,7 @@
-//! Queries about the messages of one queue. Only the leader of its shard replies, see [`Queries::ask_leader`].
+//! Queries about queued messages. For one queue, only the leader of its shard replies: see [`Queries::ask_leader`].
 
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -7,8 +9,8 @@ use bytes::{Bytes, BytesMut};
 use rookery_base::clock::UnixMillis;
 use rookery_base::ids::{GroupId, QueueId};
 use rookery_broker::mqtt::session::{Dequeued, stamp};
-use rookery_cluster::feeds::{BacklogEntry, BacklogHead};
-use rookery_shard::{Backlog, Delivery, QueuedMessage, Removal, Removed};
+use rookery_cluster::feeds::{BacklogEntry, BacklogHead, LastDrop, Retried};
+use rookery_shard::{Backlog, ClaimKey, Delivery, QueuedMessage, Removal, Removed};
 use serde::{Deserialize, Serialize};
 
 use crate::{Numbered, PROMPT, Queries, Query};
@@ -59,6 +61,44 @@ impl Numbered for RemoveFromBacklog {
     type Response = Removed;
 }
 
+/// Sends dead letters of a partition back to its consumers. Repeating it is safe.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct RetryDeadLetters {
+    /// The partition.
+    pub partition: ClaimKey,
+    /// Nothing moves unless its dead letters are in this queue.
+    pub queue: QueueId,
+    /// Their positions.
+    pub positions: Vec<Range<u64>>,
+}
+
+impl Numbered for RetryDeadLetters {
+    const NUMBER: u8 = 23;
+    const DEADLINE: Duration = READING;
+    type Response = Retried;
+}
+
+/// The brokers whose queues have lately dropped messages at a limit, in the shards that the node leads. The reply has the
+/// last drop of each, newest first, for at most so many brokers.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct RecentDrops(pub usize);
+
+impl Numbered for RecentDrops {
+    const NUMBER: u8 = 24;
+    const DEADLINE: Duration = PROMPT;
+    type Response = Vec<LastDrop>;
+}
+
+impl RecentDrops {
+    /// Makes a reply from the drops of several shards or nodes.
+    pub fn join(&self, drops: impl IntoIterator<Item = LastDrop>) -> Vec<LastDrop> {
+        let mut drops = Vec::from_iter(drops);
+        drops.sort_by_key(|it| Reverse(it.at));
+        let mut brokers = BTreeSet::new();
+        drops.into_iter().filter(|it| brokers.insert(it.broker)).take(self.0).collect()
+    }
+}
+
 /// A position of a backlog that has a message.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct SeenEntry {
@@ -66,6 +106,8 @@ pub struct SeenEntry {
     pub position: u64,
     /// What it counts towards [`ReadBacklog::bytes`].
     pub stored_bytes: usize,
+    /// See [`BacklogEntry::deliveries`].
+    pub deliveries: u32,
     /// `None` if the message cannot be read now.
     pub message: Option<SeenMessage>,
 }
@@ -97,6 +139,7 @@ impl SeenEntry {
         let stored = entry.message.as_ref();
         Self {
             position: entry.position,
+            deliveries: entry.deliveries,
             stored_bytes: stored.map_or(0, |it| it.body.len()),
             message: stored.and_then(|it| SeenMessage::of(it.tag, &it.body, payload_bytes)),
         }

@@ -4,8 +4,10 @@ use clap::{Args, Subcommand, ValueEnum};
 use rookery_admin::api::view::View as _;
 use rookery_proto::admin::backlogs_client::BacklogsClient as Backlogs;
 use rookery_proto::admin::{
-    GetBacklogMessageRequest, ListBacklogRequest, PurgeBacklogRequest, RemoveFromBacklogReply, RemoveFromBacklogRequest,
+    GetBacklogMessageRequest, ListBacklogRequest, PurgeBacklogRequest, RemoveFromBacklogReply,
+    RemoveFromBacklogRequest, RetryDeadLettersRequest,
 };
+use serde_json::json;
 
 use super::messages::Printing;
 use crate::cli::Failure;
@@ -23,6 +25,8 @@ const USUAL_LIMIT: u32 = 100;
 enum Kind {
     /// A named queue.
     Queue,
+    /// The dead letters of a named queue.
+    DeadLetters,
     /// A client's persistent session.
     Client,
     /// A push subscription.
@@ -76,6 +80,19 @@ pub(crate) enum BacklogCommand {
         #[command(flatten)]
         confirmation: Confirmation,
     },
+    /// Send dead letters back to the end of their queue. Their deliveries count from 0 again.
+    Retry {
+        /// The name of the queue.
+        name: String,
+        /// Up to 1,000 IDs that `backlog list dead-letters` shows.
+        #[arg(value_name = "ID", required_unless_present = "all", conflicts_with = "all")]
+        ids: Vec<String>,
+        /// Send back all dead letters that the queue has now.
+        #[arg(long)]
+        all: bool,
+        #[command(flatten)]
+        of: AnyBroker,
+    },
 }
 
 impl Which {
@@ -99,11 +116,19 @@ pub(crate) fn run(api: &Api, command: BacklogCommand) -> Result<(), Failure> {
             Ok(())
         }
         BacklogCommand::Purge { which, confirmation } => purge(api, which.find(api)?, confirmation),
+        BacklogCommand::Retry { name, ids, all, of } => {
+            retry(api, Which { kind: Kind::DeadLetters, name, of }.find(api)?, ids, all)
+        }
     }
 }
 
 fn list(api: &Api, backlog: ListBacklogRequest, paging: &Paging) -> Result<(), Failure> {
     let is_table = api.output == Output::Table;
+    let mut columns = vec!["id", "topic", "qos", "bytes", "queued_on"];
+    if backlog.kind == "queue" {
+        columns.push("deliveries");
+    }
+    columns.push("payload");
     let request = ListBacklogRequest { payload_bytes: is_table.then_some(PREVIEW_BYTES as u32 + 1), ..backlog };
     let rows = read_pages!(api, paging, Backlogs.list(request).messages)?.into_iter().map(|it| {
         let mut row = it.value();
@@ -112,7 +137,7 @@ fn list(api: &Api, backlog: ListBacklogRequest, paging: &Paging) -> Result<(), F
         }
         row
     });
-    output::list(api.output, &["id", "topic", "qos", "bytes", "queued_on", "payload"], &Vec::from_iter(rows));
+    output::list(api.output, &columns, &Vec::from_iter(rows));
     Ok(())
 }
 
@@ -141,6 +166,30 @@ fn purge(api: &Api, backlog: ListBacklogRequest, confirmation: Confirmation) -> 
         reply = call!(api, Backlogs.purge(request))?;
     }
     show_removed(api.output, &reply);
+    Ok(())
+}
+
+fn retry(api: &Api, backlog: ListBacklogRequest, ids: Vec<String>, all: bool) -> Result<(), Failure> {
+    let end = if all { call!(api, Backlogs.list(backlog))?.end } else { String::new() };
+    let ListBacklogRequest { namespace, broker, name, .. } = backlog;
+    let request = RetryDeadLettersRequest { namespace, broker, name, ids, end, request_id: request_id() };
+    let mut retried = 0;
+    // A queue that never had a maximum of deliveries has no end of dead letters.
+    let mut has_more = !request.ids.is_empty() || !request.end.is_empty();
+    while has_more {
+        let reply = call!(api, Backlogs.retry(request))?;
+        retried += reply.retried;
+        has_more = reply.remaining > 0;
+        if has_more && reply.retried == 0 {
+            let why = if reply.full { "the queue is full" } else { "they cannot be read now" };
+            let what = format!("sent back {retried} dead letter(s), but not {} others: {why}", reply.remaining);
+            return Err(Failure::refused(what).hint("repeat the command later"));
+        }
+    }
+    match api.output {
+        Output::Json => output::json(&json!({"retried": retried})),
+        Output::Table => output::print(&format!("sent back {retried} dead letter(s)")),
+    }
     Ok(())
 }
 

@@ -204,6 +204,10 @@ fn describe(output: Output, client: &Client) {
         Output::Table if client.state == "gone" => output::object(output, KNOWN_WHEN_GONE, client),
         Output::Table => output::describe(output, client),
     }
+    if client.dropped > 0 {
+        output::print("");
+        output::object(output, &["dropped", "first_dropped_on", "last_dropped_on"], &Described(client.clone()));
+    }
     if !client.subscriptions.is_empty() {
         output::print("");
         output::list(output, &["filter", "qos"], &client.subscriptions);

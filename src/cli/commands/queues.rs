@@ -13,7 +13,8 @@ use crate::cli::pages::{Paging, read_pages};
 use crate::cli::{Failure, output};
 
 /// What people see of a queue in a list.
-const COLUMNS: &[&str] = &["name", "filter", "state", "messages", "oldest_age_ms", "workers", "kept_messages"];
+const COLUMNS: &[&str] =
+    &["name", "filter", "state", "messages", "oldest_age_ms", "workers", "dead_letters", "kept_messages"];
 
 /// A queue and its broker.
 #[derive(Clone, Debug, Args)]

@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
 use super::queues::cli;
+use crate::dev::until;
 use crate::harness::{connect, credentials, next_message, three};
 use crate::mqtt::sessions::session;
 
@@ -29,7 +30,7 @@ async fn an_operator_reads_and_removes_the_messages_of_a_queue_a_session_and_a_p
     let mut publish = async |topic: &str, payload: &'static [u8]| {
         assert!(!publisher.publish(topic, payload, QoS::ExactlyOnce, false).await.expect("is answered").is_error());
     };
-    for (topic, payload) in [("t/1", &b"one"[..]), ("t/2", b"\xff\x00"), ("t/3", b"three")] {
+    for (topic, payload) in [("t/1", &b"one"[..]), ("t/2", &b"\xff\x00"[..]), ("t/3", &b"three"[..])] {
         publish(topic, payload).await;
     }
 
@@ -57,4 +58,16 @@ async fn an_operator_reads_and_removes_the_messages_of_a_queue_a_session_and_a_p
         assert_eq!(cli(&cluster, &format!("backlog purge {backlog}")).await["removed"], 4, "{backlog}");
         assert_eq!(cli(&cluster, &format!("backlog list {backlog}")).await, json!([]), "{backlog}");
     }
+
+    // This consumer never reads its socket, so it acknowledges nothing.
+    cli(&cluster, "queue update jobs --max-deliveries 1 --ack-timeout 1s").await;
+    resumed.subscribe(&[("$queue/jobs", QoS::AtLeastOnce)]).await.expect("is granted");
+    publish("t/5", b"poison").await;
+    let has_failed = async || cli(&cluster, "queue describe jobs").await["dead_letters"] == 1;
+    until("the job is a dead letter", has_failed).await.expect("it is");
+    assert_eq!(column(&cli(&cluster, "backlog list dead-letters jobs").await, "payload"), ["poison"]);
+    cli(&cluster, "queue update jobs --max-deliveries 0 --ack-timeout 0").await;
+    assert_eq!(cli(&cluster, "backlog retry jobs --all").await, json!({"retried": 1}));
+    assert_eq!(column(&cli(&cluster, "backlog list queue jobs").await, "payload"), ["poison"]);
+    assert_eq!(cli(&cluster, "backlog list dead-letters jobs").await, json!([]));
 }

@@ -14,13 +14,15 @@ pub enum Backlog {
     Session(ClaimKey),
     /// The jobs of one partition of a named queue.
     Jobs(ClaimKey),
+    /// The dead letters of one partition.
+    DeadLetters(ClaimKey),
 }
 
 impl Backlog {
     /// The key that decides its shard.
     pub fn key(&self) -> &ClaimKey {
         match self {
-            Self::Session(key) | Self::Jobs(key) => key,
+            Self::Session(key) | Self::Jobs(key) | Self::DeadLetters(key) => key,
         }
     }
 }
@@ -49,7 +51,7 @@ pub struct Removed {
 }
 
 impl ShardState {
-    /// The queue of a backlog. `None` if there is no such session or partition.
+    /// The queue of a backlog. `None` if there is no such session or partition, or the partition has no queue of dead letters.
     pub fn backlog(&self, backlog: &Backlog) -> Option<(QueueId, &Queue)> {
         match backlog {
             Backlog::Session(key) => {
@@ -57,6 +59,7 @@ impl ShardState {
                 Some((id, self.queue(id)?))
             }
             Backlog::Jobs(key) => self.work_of(key),
+            Backlog::DeadLetters(key) => self.dead_letters_of(key),
         }
     }
 

@@ -23,6 +23,7 @@ const SHOWN_BYTES = 65_536;
 /** @type {Record<Kind, {page: string, title: string}>} */
 const KINDS = {
   queue: { page: "queues", title: "Messages in the queue" },
+  "dead-letters": { page: "queues", title: "Dead letters of the queue" },
   client: { page: "clients", title: "Messages for the client" },
   push: { page: "push", title: "Messages for the push subscription" },
   link: { page: "links", title: "Messages for the bridge" },
@@ -37,7 +38,8 @@ export const backlogLink = (kind, name, text = "Messages") =>
 
 /** @param {Backlog} backlog */
 function lossWarning({ kind }) {
-  const disconnects = kind === "queue" ? "" : " If its reader is connected, it is disconnected, and keeps its session.";
+  const disconnects =
+    KINDS[kind].page === "queues" ? "" : " If its reader is connected, it is disconnected, and keeps its session.";
   return `This cannot be undone.${disconnects}`;
 }
 
@@ -49,6 +51,31 @@ function removal(backlog, id) {
     request: { ...backlog, ids: [id] },
     command: inBroker(backlog, `backlog remove ${backlog.kind}`, [backlog.name, id]),
   });
+}
+
+/**
+ * @param {Backlog} backlog @param {string} text
+ * @param {{ids: string[]} | {end: string}} which Some dead letters, or all before the end of a list.
+ */
+function retry(backlog, text, which) {
+  const ids = "ids" in which ? which.ids : [];
+  return (
+    backlog.kind === "dead-letters" &&
+    action(text, "retryDeadLetters", {
+      title: `Retry ${ids.length > 0 ? `the message ${ids[0]}` : "all dead letters"} of ${backlog.name}`,
+      about: "A dead letter goes to the end of its queue, and its deliveries count from 0 again.",
+      request: { ...backlog, queue: backlog.name, ...which },
+      command: inBroker(backlog, "backlog retry", [backlog.name, ...ids], { all: ids.length === 0 }),
+      async send(request) {
+        for (;;) {
+          const part = await call("retryDeadLetters", request);
+          if (part.remaining === 0) return part;
+          const why = part.full ? "the queue is full" : "they cannot be read now";
+          if (part.retried === 0) throw new Error(`${count(part.remaining, "dead letter")} left: ${why}`);
+        }
+      },
+    })
+  );
 }
 
 /** @param {BacklogMessage} message */
@@ -73,12 +100,13 @@ function list(backlog, signal) {
       QoS: message.qos,
       Size: size(message.bytes),
       Queued: time(message.queued_on),
+      ...(kind === "queue" && { Deliveries: message.deliveries }),
       Payload: may("user") && mono(oneLine(payloadOf(message))),
-      Actions: removal(backlog, message.id),
+      Actions: [retry(backlog, "Retry", { ids: [message.id] }), removal(backlog, message.id)],
     }));
     return card(
       `${KINDS[kind].title} ${name}`,
-      found.total > 0 && purge,
+      found.total > 0 && [retry(backlog, "Retry all", { end: found.end }), purge],
       muted(`${count(found.total, "message")}, ${size(found.total_bytes)}.`),
       messages,
       pager.buttons(found.next),
@@ -97,6 +125,7 @@ async function details(backlog, id) {
     QoS: message.qos,
     Size: size(message.bytes),
     Queued: time(message.queued_on),
+    Deliveries: message.deliveries,
     Expires: time(message.expires_on),
     "Content type": message.content_type,
     "Response topic": message.response_topic,
@@ -104,7 +133,7 @@ async function details(backlog, id) {
     "User properties": message.user_properties?.map(([name, value]) => h("div", {}, mono(`${name}: ${value}`))),
   });
   const payload = may("user") ? payloadBlock(payloadOf(message)) : muted("A viewer sees no payloads.");
-  return card(`Message ${id}`, removal(backlog, id), about, payload);
+  return card(`Message ${id}`, [retry(backlog, "Retry", { ids: [id] }), removal(backlog, id)], about, payload);
 }
 
 /**

@@ -62,11 +62,15 @@ export function queuesPage({ scope, signal }) {
       State: stateBadge(queue.state),
       Messages: queue.messages,
       Lag: queue.lag,
+      Retrying: queue.retrying,
+      "Dead letters": queue.dead_letters,
+      Dropped: queue.dropped,
       Consumers: queue.workers,
       Size: size(queue.bytes),
       Oldest: queue.messages > 0 && duration(queue.oldest_age_ms),
       Actions: [
         backlogLink("queue", queue.name),
+        queue.dead_letters > 0 && backlogLink("dead-letters", queue.name, "Dead letters"),
         action("Edit", "updateQueue", {
           ...change("Update"),
           fields: [

@@ -96,6 +96,7 @@ async function describe(scope, id) {
         : client.session_expiry > 0 && duration(client.session_expiry * 1000),
     Queued: whole(client.queued),
     Unacknowledged: whole(client.unacknowledged),
+    Dropped: client.dropped > 0 && `${whole(client.dropped)}, last at ${time(client.last_dropped_on)}`,
     Credential: client.credential,
   });
   const subscriptions = table(client.subscriptions, "It has no subscriptions.", (it) => ({

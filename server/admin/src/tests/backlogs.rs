@@ -1,24 +1,29 @@
 //! Lists and removes queued messages. Every backlog has the queue 7, with messages at the positions 10 to 12.
 
+use rookery_base::clock::UnixMillis;
 use rookery_base::ids::{Epoch, QueueId};
 use rookery_broker::mqtt::codec::MessageProperties;
-use rookery_cluster::feeds::BacklogHead;
+use rookery_cluster::feeds::{BacklogHead, LastDrop, Retried};
 use rookery_metadata::Role;
-use rookery_query::backlogs::{FindBacklog, ReadBacklog, RemoveFromBacklog, SeenEntry, SeenMessage};
-use rookery_shard::{Backlog, QueueSize, Removed};
+use rookery_query::backlogs::{
+    FindBacklog, ReadBacklog, RecentDrops, RemoveFromBacklog, RetryDeadLetters, SeenEntry, SeenMessage,
+};
+use rookery_shard::{Backlog, Drops, QueueSize, Removed};
 
 use super::*;
-use crate::resources::backlogs::actions::{get, list, purge, remove};
+use crate::resources::backlogs::actions::{get, list, purge, remove, retry};
 
 const WAITING: std::ops::Range<u64> = 10..13;
+const DROPS: Drops = Drops { count: 4, first_at: UnixMillis(1000), last_at: UnixMillis(2000) };
 
-pub(super) fn add_handlers(table: &mut Handlers) {
+pub(super) fn add_handlers(table: &mut Handlers, metadata: &Metadata) {
     fn reader(backlog: &Backlog) -> Option<Epoch> {
         matches!(backlog, Backlog::Session(_)).then_some(Epoch(1))
     }
     table.add_numbered(&(), async |(), _, FindBacklog(backlog)| {
         let size = QueueSize { messages: 3, bytes: 30 };
-        let head = BacklogHead { queue: QueueId(7), next: WAITING.end, size, reader: reader(&backlog) };
+        let head =
+            BacklogHead { queue: QueueId(7), next: WAITING.end, size, reader: reader(&backlog), drops: Some(DROPS) };
         Some((&*backlog.key().client != "unknown").then_some(head))
     });
     table.add_numbered(&(), async |(), _, asked: ReadBacklog| {
@@ -36,11 +41,31 @@ pub(super) fn add_handlers(table: &mut Handlers) {
         };
         let stored_bytes = if &*asked.backlog.key().client == "large" { 600_000 } else { 10 };
         let positions = WAITING.filter(|position| asked.positions.contains(position)).take(asked.messages);
-        Some(positions.map(|position| SeenEntry { position, stored_bytes, message: Some(message.clone()) }).collect())
+        Some(
+            positions
+                .map(|position| SeenEntry { position, stored_bytes, deliveries: 2, message: Some(message.clone()) })
+                .collect(),
+        )
     });
     table.add_numbered(&(), async |(), _, RemoveFromBacklog(removal)| {
         let messages = WAITING.filter(|position| removal.positions.contains(*position)).count() as u64;
         Some(Removed { messages, reader: reader(&removal.backlog) })
+    });
+    table.add_numbered(&(), async |(), _, asked: RetryDeadLetters| {
+        let moved = WAITING.filter(|position| asked.positions.iter().any(|range| range.contains(position))).count();
+        Some(Retried { moved: moved as u64, ..<_>::default() })
+    });
+    // Each partition of a named queue has dropped a message.
+    table.add_numbered(metadata, async |metadata, _, _: RecentDrops| {
+        let mut drops = Vec::new();
+        for queue in metadata.view().queues_by_broker().flat_map(|all| all.iter()) {
+            drops.extend(queue.partition_keys().map(|owner| LastDrop {
+                at: DROPS.last_at,
+                broker: queue.broker,
+                owner,
+            }));
+        }
+        Some(drops)
     });
 }
 
@@ -143,4 +168,36 @@ async fn a_cluster_with_nodes_of_0_2_0_says_so() {
     world.create_broker("demo", "hello").await.unwrap();
     let refused = world.call(&world.token).run(list, listing("client", "dev-7")).await.unwrap_err();
     assert!(refused.message.contains("once every node runs 0.3.0"), "{refused:?}");
+}
+
+#[tokio::test]
+async fn dead_letters_are_sent_back_by_their_ids_or_up_to_the_end_of_a_list() {
+    let world = with_queue().await;
+    let jobs = world.call(&world.token).run(list, listing("queue", "jobs")).await.unwrap();
+    let dead = world.call(&world.token).run(list, listing("dead-letters", "jobs")).await.unwrap();
+    assert_eq!((jobs.messages[0].deliveries, dead.messages[0].deliveries), (Some(2), None));
+    let run = async |ids: &[&str], end: &str| {
+        let admin::RemoveFromBacklogRequest { namespace, broker, name, ids, request_id, .. } = removal("jobs", ids);
+        let request = admin::RetryDeadLettersRequest { namespace, broker, name, ids, end: end.into(), request_id };
+        world.call(&world.token).run(retry, request).await.map(|reply| reply.retried).map_err(|error| error.kind)
+    };
+    assert_eq!(run(&["0-7-10", "1-7-12"], "").await, Ok(2));
+    assert_eq!(run(&[], &dead.end).await, Ok(6));
+    assert_eq!(run(&[], "").await, Err(ApiErrorKind::Invalid));
+    assert_eq!(run(&["0-7-10"], &dead.end).await, Err(ApiErrorKind::Invalid));
+}
+
+#[tokio::test]
+async fn drops_show_in_the_description_of_a_client_and_once_for_each_broker_in_the_status() {
+    let world = with_queue().await;
+    let (namespace, broker, client_id) = ("demo".into(), "hello".into(), "dev-7".into());
+    let request = admin::DescribeClientRequest { namespace, broker, client_id };
+    let client = world.call(&world.token).run(resources::clients::actions::describe, request).await.unwrap();
+    assert_eq!((client.dropped, client.last_dropped_on), (4, rfc3339(DROPS.last_at)));
+    let status = world.call(&world.token).run(resources::cluster::actions::status, admin::StatusRequest {}).await;
+    let warnings = Vec::from_iter(status.unwrap().warnings.into_iter().filter(|it| it.contains("dropped")));
+    assert!(
+        matches!(&warnings[..], [one] if one.contains("demo/hello") && one.contains("$queue/jobs")),
+        "{warnings:?}"
+    );
 }

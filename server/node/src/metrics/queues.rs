@@ -47,5 +47,12 @@ pub fn metrics(feeds: Option<&Feeds>, state: &State, page: &mut Page) {
     gauges("rookery_queue_replay_lag_messages", "Messages that the slowest replay has yet to get.", |it| {
         it.replay_lag as f64
     });
+    gauges("rookery_queue_retrying_messages", "Messages of a named queue that are being delivered again.", |it| {
+        it.failures.retrying as f64
+    });
+    gauges("rookery_queue_dead_letters", "Dead letters of a named queue.", |it| it.failures.dead_letters as f64);
+    gauges("rookery_queue_dead_letter_bytes", "Bytes of a named queue's dead letters.", |it| {
+        it.failures.dead_letter_bytes as f64
+    });
     gauges("rookery_queue_kept_bytes", "Bytes that a named queue retains for replays.", |it| it.kept_bytes as f64);
 }

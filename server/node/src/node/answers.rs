@@ -11,7 +11,7 @@ use rookery_base::ids::{CellId, GroupId};
 use rookery_cluster::control::await_everywhere;
 use rookery_cluster::feeds::{MessagesPart, PinError, PinId, Sources};
 use rookery_query::Handlers;
-use rookery_query::backlogs::{FindBacklog, ReadBacklog, RemoveFromBacklog, SeenEntry};
+use rookery_query::backlogs::{FindBacklog, ReadBacklog, RecentDrops, RemoveFromBacklog, RetryDeadLetters, SeenEntry};
 use rookery_query::clients::HubCommand;
 use rookery_query::requests::{
     AwaitApplied, AwaitServing, ChangePin, CopyMetadata, CopyPinnedMessages, CopyPinnedOwners, CopyRetained, History,
@@ -60,6 +60,12 @@ pub fn handlers(admin: &Arc<Admin>) -> Handlers {
     table.add_numbered(cells, read_backlog);
     table.add_numbered(cells, async |cells, cell, RemoveFromBacklog(removal)| {
         cells.get(cell)?.feeds.get()?.remove_from_backlog(removal).await
+    });
+    table.add_numbered(cells, async |cells, cell, RetryDeadLetters { partition, queue, positions }| {
+        cells.get(cell)?.feeds.get()?.retry_dead_letters(partition, queue, positions.into()).await
+    });
+    table.add_numbered(cells, async |cells, _, asked: RecentDrops| {
+        Some(asked.join(cells.running().filter_map(|cell| Some(cell.feeds.get()?.recent_drops())).flatten()))
     });
     table
 }

@@ -8,7 +8,7 @@ use rookery_proto::control as wire;
 use rookery_proto::control::clients_request::Asked;
 use rookery_shard::worker_api::{
     ClientKey, ClientsAsked, ClientsFound, ClientsWanted, EndedConnection, Kicked, KickedSession, SeenClient,
-    SeenConnection, TraceWanted, TracedStep,
+    SeenConnection, SeenPartition, TraceWanted, TracedStep,
 };
 use tonic::Status;
 
@@ -92,13 +92,8 @@ pub(super) fn found_to_wire(found: ClientsFound) -> wire::ClientsResponse {
         .into(),
         steps: found.steps.into_iter().map(step_to_wire).collect(),
         missed: found.missed,
+        partitions: found.partitions.iter().map(|it| it.encode().into()).collect(),
         // Writing to a vector cannot fail.
-        partitions: found
-            .partitions
-            .iter()
-            .flat_map(|it| postcard::to_extend(it, Vec::new()))
-            .map(Bytes::from)
-            .collect(),
         traffic: postcard::to_extend(&found.traffic, Vec::new()).unwrap_or_default().into(),
         ..wire::ClientsResponse::default()
     }
@@ -111,7 +106,7 @@ pub(super) fn found_from_wire(node: NodeId, answer: wire::ClientsResponse) -> Re
         wire::KickedSession::Refused => KickedSession::Refused,
         wire::KickedSession::Ended => KickedSession::Ended,
     };
-    let partitions: Result<_, _> = answer.partitions.iter().map(|it| postcard::from_bytes(it)).collect();
+    let partitions: Option<_> = answer.partitions.iter().map(|it| SeenPartition::decode(it)).collect();
     let traffic = postcard::from_bytes(&answer.traffic);
     Ok(ClientsFound {
         clients: answer.clients.into_iter().map(|one| client_from_wire(node, one)).collect::<Result<_, _>>()?,
@@ -120,7 +115,7 @@ pub(super) fn found_from_wire(node: NodeId, answer: wire::ClientsResponse) -> Re
         kicked: Kicked { disconnected: answer.disconnected, session },
         steps: answer.steps.into_iter().map(|step| step_from_wire(node, step)).collect(),
         missed: answer.missed,
-        partitions: partitions.map_err(|_| Status::invalid_argument("a partition of a queue is malformed"))?,
+        partitions: partitions.ok_or_else(|| Status::invalid_argument("a partition of a queue is malformed"))?,
         traffic: traffic.map_err(|_| Status::invalid_argument("the traffic is malformed"))?,
     })
 }
@@ -291,7 +286,7 @@ mod tests {
             }],
             missed: 4,
             traffic: rookery_shard::worker_api::SeenTraffic { retained: Some(<_>::default()), ..<_>::default() },
-            partitions: vec![rookery_shard::worker_api::SeenPartition { number: 3, next: 9, ..<_>::default() }],
+            partitions: vec![SeenPartition { number: 3, next: 9, ..<_>::default() }],
         };
         assert_eq!(found_from_wire(NodeId(3), found_to_wire(found.clone())).ok(), Some(found));
     }

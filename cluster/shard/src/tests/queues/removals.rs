@@ -83,3 +83,21 @@ fn a_removed_job_is_counted_loses_its_assignment_and_stays_in_the_log() {
     assert_eq!(shard.state().queue(job.queue).unwrap().size(), QueueSize { messages: 2, bytes: 4 });
     assert_eq!(Vec::from_iter(shard.state().shared_queues()[&key].assigned.values().map(|it| it.position)), [0]);
 }
+
+#[test]
+fn removing_a_dead_letter_leaves_the_job_at_the_same_position() {
+    let mut shard = Shard::at(Level::WORK_QUEUES, 1);
+    let mut queue = jobs(1, 0, 1000);
+    queue.options.max_deliveries = 1;
+    let key = ClaimKey { broker: BROKER, client: queue.partition_keys().next().unwrap() };
+    shard.apply(&Command::for_partition(key.clone(), &queue, LogIndex(0)).encode());
+    shard.publish(&["a", "b"].map(|content| publish("t", content)));
+    let (work, _) = shard.state().work_of(&key).unwrap();
+    let Message { tag, body } = shard.machine.observer().messages[&Key { queue: work, position: 1 }].clone();
+    shard.apply(&Command::Move(work, vec![StoredMessage { position: 1, tag, body }]).encode());
+
+    let dead_letter = removal(&shard, Backlog::DeadLetters(key.clone()), 0..1);
+    assert_eq!(remove(&mut shard, &dead_letter).messages, 1);
+    assert_eq!(shard.held(&key)[0], "a");
+    assert_eq!(shard.state().dead_letters_of(&key).unwrap().1.size(), QueueSize::default());
+}

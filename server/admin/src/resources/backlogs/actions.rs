@@ -9,12 +9,12 @@ use rookery_base::ids::{Epoch, QueueId};
 use rookery_broker::mqtt::codec::{MessageProperties, Publish};
 use rookery_cluster::feeds::BacklogHead;
 use rookery_proto::admin::{self, BacklogMessage, RemoveFromBacklogReply};
-use rookery_query::backlogs::{FindBacklog, ReadBacklog, RemoveFromBacklog, SeenEntry};
+use rookery_query::backlogs::{FindBacklog, ReadBacklog, RemoveFromBacklog, RetryDeadLetters, SeenEntry};
 use rookery_shard::worker_api::ClientsAsked;
 use rookery_shard::{Backlog, Removal};
 
 use super::parts::{Owner, Place, ask};
-use crate::api::parse::BrokerRef;
+use crate::api::parse::{BrokerRef, name_in};
 use crate::api::{Access, ApiError, ApiErrorKind, ApiResult, Call, Caller, Writer, rfc3339};
 use crate::resources::messages::actions::from_packet;
 
@@ -72,7 +72,7 @@ pub async fn list(call: Call, r: admin::ListBacklogRequest) -> ApiResult<admin::
                 return Ok(reply);
             }
             bytes += entry.stored_bytes;
-            reply.messages.push(message(&caller, place(position), entry));
+            reply.messages.push(message(&caller, &owner, place(position), entry));
             if bytes >= PAGE_BYTES {
                 reply.next = place(position + 1).to_string();
                 return Ok(reply);
@@ -101,7 +101,7 @@ pub async fn get(call: Call, r: admin::GetBacklogMessageRequest) -> ApiResult<Ba
         Some(SeenEntry { message: None, .. }) => {
             Err(ApiError::unavailable(format!("message {place} of {owner} cannot be read from the disk now")))
         }
-        Some(entry) => Ok(message(&caller, place, entry)),
+        Some(entry) => Ok(message(&caller, &owner, place, entry)),
     }
 }
 
@@ -121,6 +121,35 @@ pub async fn purge(call: Call, r: admin::PurgeBacklogRequest) -> ApiResult<Remov
     let caller = call.change(Access::USER, "purge backlog", &r.request_id, about).await?;
     let parts = owner.parts(&caller, &of)?;
     remove_selected(&caller, &owner, &parts, select_before(&r.end, &parts)?).await
+}
+
+pub async fn retry(call: Call, r: admin::RetryDeadLettersRequest) -> ApiResult<admin::RetryDeadLettersReply> {
+    let of = BrokerRef::parse(&r.namespace, &r.broker)?;
+    let owner = Owner::DeadLetters(name_in("name", &r.name)?);
+    let which = if r.ids.is_empty() { format!("end={}", r.end) } else { listed(&r.ids) };
+    let about = |it: &Caller| it.about_broker(&of).with(&owner).with(which);
+    let caller = call.change(Access::USER, "retry dead letters", &r.request_id, about).await?;
+    let parts = owner.parts(&caller, &of)?;
+    let selection = match (r.ids.is_empty(), r.end.is_empty()) {
+        (false, true) => select_ids(&r.ids, &parts)?,
+        (true, false) => select_before(&r.end, &parts)?,
+        _ => return Err(ApiError::invalid("give either ids or end")),
+    };
+    caller.note_intent().await?;
+    let retries = selection.into_iter().map(|((part, queue), positions)| {
+        ask(&caller, &parts[part], RetryDeadLetters { partition: parts[part].key().clone(), queue, positions })
+    });
+    let mut reply = admin::RetryDeadLettersReply::default();
+    for retried in join_all(retries).await {
+        let Some(retried) = retried else {
+            let message = format!("{}; some may have been sent back: repeat the request", no_leader(&owner).message);
+            return Err(ApiError::new(ApiErrorKind::Unknown, message));
+        };
+        reply.retried += retried.moved;
+        reply.remaining += retried.remaining;
+        reply.full |= retried.is_full;
+    }
+    Ok(reply)
 }
 
 /// The queue of each part that has one, by the index of the part.
@@ -244,7 +273,7 @@ async fn kick(caller: &Caller, session: &Backlog) -> bool {
     caller.ask_nodes(ClientsAsked::Kick { client, session: false }).await.0.kicked.disconnected
 }
 
-fn message(caller: &Caller, place: Place, entry: SeenEntry) -> BacklogMessage {
+fn message(caller: &Caller, owner: &Owner, place: Place, entry: SeenEntry) -> BacklogMessage {
     let id = place.to_string();
     let Some(seen) = entry.message else { return BacklogMessage { id, ..<_>::default() } };
     let mut publish = Publish { topic: seen.topic, retain: seen.retain, ..Publish::default() };
@@ -258,5 +287,6 @@ fn message(caller: &Caller, place: Place, entry: SeenEntry) -> BacklogMessage {
         bytes: seen.payload_bytes,
         queued_on: rfc3339(seen.queued_at),
         expires_on: seen.expires_at.map(rfc3339).unwrap_or_default(),
+        deliveries: matches!(owner, Owner::Queue(_)).then_some(entry.deliveries),
     }
 }

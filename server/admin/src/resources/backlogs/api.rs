@@ -2,13 +2,13 @@
 
 use rookery_proto::admin;
 
-use super::actions::{MAX_MESSAGES, get, list, purge, remove};
+use super::actions::{MAX_MESSAGES, get, list, purge, remove, retry};
 use super::parts::KINDS;
 use crate::api::Catalog;
 use crate::api::grpc::grpc;
 use crate::api::rest::fields::{BROKER, Field, Kind, NAMESPACE, body, path, query, required};
 use crate::api::rest::{BROKER_PATH, routes};
-use crate::api::view::{OrNull, view};
+use crate::api::view::{Omitted, OrNull, view};
 
 view!(admin::BacklogMessage as "BacklogMessage", |it| extends it.message.clone().unwrap_or_default(), {
     /// Names the message within its backlog.
@@ -19,6 +19,8 @@ view!(admin::BacklogMessage as "BacklogMessage", |it| extends it.message.clone()
     bytes,
     queued_on: OrNull,
     expires_on: OrNull,
+    /// Only in a queue: how often a consumer has got it without acknowledging it.
+    deliveries: Omitted,
 });
 view!(admin::ListBacklogReply, |it| {
     messages,
@@ -37,6 +39,14 @@ view!(admin::RemoveFromBacklogReply, |it| {
     /// Whether it has closed the connection that was reading the backlog.
     disconnected,
 });
+view!(admin::RetryDeadLettersReply, |it| {
+    /// How many dead letters this request has sent back.
+    retried,
+    /// How many of the selected ones are left. Repeat the request while it sends any back.
+    remaining,
+    /// Whether a partition had no room for the rest.
+    full,
+});
 
 const KIND: Field = path("kind", Kind::Word(KINDS), "What the backlog belongs to.");
 const NAME: Field = path("name", Kind::Any, "The name of the queue, push subscription or link, or the client ID.");
@@ -49,6 +59,7 @@ pub fn register(catalog: &mut Catalog) {
         get(GetBacklogMessageRequest) -> BacklogMessage;
         remove(RemoveFromBacklogRequest) -> RemoveFromBacklogReply;
         purge(PurgeBacklogRequest) -> RemoveFromBacklogReply;
+        retry(RetryDeadLettersRequest) -> RetryDeadLettersReply;
     });
     routes! { catalog, admin:
         /// Lists the messages that wait, the oldest of each partition first. A viewer gets no payloads and no properties.
@@ -72,6 +83,10 @@ pub fn register(catalog: &mut Catalog) {
         /// Removes all messages that were there when the backlog was listed. It disconnects as a removal does.
         POST BROKER_PATH "/backlogs/{kind}/{name}/purge", purgeBacklog: purge(PurgeBacklogRequest {
             namespace: NAMESPACE, broker: BROKER, kind: KIND, name: NAME, end: required(END),
+        });
+        /// Sends dead letters back to the end of their queue. Give either `ids` or `end`.
+        POST BROKER_PATH "/queues/{queue}/retry", retryDeadLetters: retry(RetryDeadLettersRequest {
+            namespace: NAMESPACE, broker: BROKER, name: path("queue", Kind::Name, "The name of a queue."), ids: IDS, end: END,
         });
     }
 }

@@ -3,3 +3,5 @@
 pub mod actions;
 pub mod api;
 mod parts;
+
+pub(crate) use parts::drops_of_session;

@@ -6,7 +6,8 @@ use rookery_base::ids::{BrokerId, ClientId, QueueId};
 use rookery_base::level::Level;
 use rookery_metadata::{Name, Remote};
 use rookery_query::Query;
-use rookery_shard::{Backlog, ClaimKey};
+use rookery_query::backlogs::FindBacklog;
+use rookery_shard::{Backlog, ClaimKey, Drops};
 
 use crate::api::parse::{BrokerRef, name_in, word};
 use crate::api::{ApiError, ApiResult, Caller, broker_by_id};
@@ -15,19 +16,22 @@ use crate::api::{ApiError, ApiResult, Caller, broker_by_id};
 #[derive(Clone, Debug)]
 pub enum Owner {
     Queue(Name),
+    /// The dead letters of a named queue.
+    DeadLetters(Name),
     Client(ClientId),
     Push(Name),
     Link(Name),
 }
 
 /// The words for the kinds of owners.
-pub const KINDS: &[&str] = &["queue", "client", "push", "link"];
+pub const KINDS: &[&str] = &["queue", "dead-letters", "client", "push", "link"];
 
 impl Owner {
     pub fn parse(kind: &str, name: &str) -> ApiResult<Self> {
         let kinds = Vec::from_iter(KINDS.iter().map(|kind| (*kind, *kind)));
         match word("kind", kind, &kinds)? {
             Some("queue") => Ok(Self::Queue(name_in("name", name)?)),
+            Some("dead-letters") => Ok(Self::DeadLetters(name_in("name", name)?)),
             Some("client") if name.is_empty() => Err(ApiError::invalid("the client ID is missing")),
             Some("client") => Ok(Self::Client(name.into())),
             Some("push") => Ok(Self::Push(name_in("name", name)?)),
@@ -53,6 +57,10 @@ impl Owner {
                 let keys = state.find_queue(broker, name)?.partition_keys();
                 keys.map(|client| Backlog::Jobs(ClaimKey { broker, client })).collect()
             }
+            Self::DeadLetters(name) => {
+                let keys = state.find_queue(broker, name)?.partition_keys();
+                keys.map(|client| Backlog::DeadLetters(ClaimKey { broker, client })).collect()
+            }
             Self::Client(client) => vec![session(broker, client.clone())],
             Self::Push(name) => vec![session(broker, state.find_push(broker, name)?.client_id())],
             Self::Link(name) => {
@@ -73,6 +81,7 @@ impl fmt::Display for Owner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Queue(name) => write!(f, "queue {name}"),
+            Self::DeadLetters(name) => write!(f, "the dead-letter queue of {name}"),
             Self::Client(client) => write!(f, "client {client:?}"),
             Self::Push(name) => write!(f, "push subscription {name}"),
             Self::Link(name) => write!(f, "bridge {name}"),
@@ -84,6 +93,15 @@ impl fmt::Display for Owner {
 pub async fn ask<Q: Query>(caller: &Caller, part: &Backlog, query: Q) -> Option<Q::Reply> {
     let ClaimKey { broker, client } = part.key();
     caller.queries.ask_leader(caller.state.group_of_client(*broker, client), query).await
+}
+
+/// What the queue of a client's session has dropped at a limit. `None` also if the shard's leader does not reply.
+pub async fn drops_of_session(caller: &Caller, broker: BrokerId, client: ClientId) -> Option<Drops> {
+    if caller.state.level() < Level::WORK_QUEUES {
+        return None;
+    }
+    let session = Backlog::Session(ClaimKey { broker, client });
+    ask(caller, &session, FindBacklog(session.clone())).await??.drops
 }
 
 /// A place in a backlog. As text, it is the ID of the message there.

@@ -16,6 +16,7 @@ use rookery_shard::worker_api::{
 
 use crate::api::parse::{BrokerRef, Target, non_empty};
 use crate::api::{Access, ApiError, ApiErrorKind, ApiResult, Call, Caller, broker_by_id, rfc3339};
+use crate::resources::backlogs::drops_of_session;
 
 /// Clients in one part of a list if the caller does not choose.
 const USUAL: u32 = 100;
@@ -114,7 +115,8 @@ pub async fn describe(call: Call, r: admin::DescribeClientRequest) -> ApiResult<
     let (target, client) = (BrokerRef::parse(&r.namespace, &r.broker)?, client_id(r.client_id)?);
     let caller = call.read(Access::VIEWER).await?;
     let key: ClientKey = (caller.broker(&target)?.id, client.as_str().into());
-    let (found, absent) = caller.ask_nodes(ClientsAsked::Describe(key.clone())).await;
+    let described = caller.ask_nodes(ClientsAsked::Describe(key.clone()));
+    let ((found, absent), drops) = tokio::join!(described, drops_of_session(&caller, key.0, key.1.clone()));
     let mut shown = match found.clients.into_iter().next() {
         Some(seen) => message(&caller, seen)?,
         None if found.ended.is_empty() => return Err(unknown(&client, &target, &absent)),
@@ -130,6 +132,11 @@ pub async fn describe(call: Call, r: admin::DescribeClientRequest) -> ApiResult<
         reason: ended.why,
     }));
     shown.connects.truncate(CONNECTS);
+    if let Some(drops) = drops {
+        shown.dropped = drops.count;
+        shown.first_dropped_on = rfc3339(drops.first_at);
+        shown.last_dropped_on = rfc3339(drops.last_at);
+    }
     Ok(admin::Client { absent, ..shown })
 }
 

@@ -41,6 +41,10 @@ view!(admin::Client as "Client", |it| {
 pub struct Described(pub admin::Client);
 
 view!(Described, |it| extends it.0.clone(), {
+    /// How many messages its session's queue has dropped at a limit.
+    dropped = it.0.dropped,
+    first_dropped_on = OrNull(it.0.first_dropped_on.clone()),
+    last_dropped_on = OrNull(it.0.last_dropped_on.clone()),
     subscriptions = it.0.subscriptions.clone(),
     connects = it.0.connects.clone(),
     /// The names of nodes that did not answer. What they know is missing.

@@ -1,6 +1,7 @@
 //! Actions on the cluster.
 
 mod backlog;
+mod drops;
 mod links;
 mod losses;
 mod maintenance;
@@ -54,7 +55,7 @@ const MAX_JOIN_USES: u32 = 1000;
 pub async fn status(call: Call, _: admin::StatusRequest) -> ApiResult<admin::StatusReply> {
     let caller = call.read(OBSERVER).await?;
     let cluster = &caller.cluster;
-    let mut reports = reports(&caller).await;
+    let (mut reports, drops) = tokio::join!(reports(&caller), drops::warnings(&caller));
     if caller.is_viewer() {
         reports.values_mut().flatten().for_each(backlog::hide_errors);
     }
@@ -65,8 +66,13 @@ pub async fn status(call: Call, _: admin::StatusRequest) -> ApiResult<admin::Sta
         node: cluster.me().0,
         version: env!("CARGO_PKG_VERSION").to_owned(),
         problems: seen.problems(&ready, &settled),
-        warnings: [seen.warnings(), cluster.warnings(), warning_of_expiry(caller.service()).into_iter().collect()]
-            .concat(),
+        warnings: [
+            seen.warnings(),
+            cluster.warnings(),
+            drops,
+            warning_of_expiry(caller.service()).into_iter().collect(),
+        ]
+        .concat(),
         bears: seen.bears(),
         in_minority: seen.lost_majority(true).or_else(|| seen.lost_majority(false)).is_some(),
         broken_links: seen.broken_links(),

@@ -159,6 +159,7 @@ fn message(caller: &Caller, queue: &NamedQueue, seen: &[SeenPartition]) -> Queue
     let is_ready = seen.len() == usize::from(queue.partitions);
     let listed = || seen.iter().filter(|_| is_ready);
     let sum = |of: fn(&SeenPartition) -> u64| seen.iter().map(|it| of(it)).sum();
+    let drops = || seen.iter().filter_map(|it| it.failures.drops);
     Queue {
         name: queue.name.clone(),
         filter: queue.filter.clone(),
@@ -186,5 +187,11 @@ fn message(caller: &Caller, queue: &NamedQueue, seen: &[SeenPartition]) -> Queue
         retry_on_error: queue.options.retries_on_error,
         when_full: name_of(queue.options.when_full, WHEN_FULL).to_owned(),
         replay_only: queue.options.is_replay_only,
+        retrying: sum(|it| it.failures.retrying),
+        dead_letters: sum(|it| it.failures.dead_letters),
+        dead_letter_bytes: sum(|it| it.failures.dead_letter_bytes),
+        dropped: drops().map(|it| it.count).sum(),
+        first_dropped_on: drops().map(|it| it.first_at).min().map(rfc3339).unwrap_or_default(),
+        last_dropped_on: drops().map(|it| it.last_at).max().map(rfc3339).unwrap_or_default(),
     }
 }

@@ -9,7 +9,7 @@ use crate::api::Catalog;
 use crate::api::grpc::grpc;
 use crate::api::rest::fields::{BROKER, Field, Kind, NAMESPACE, body, path, required};
 use crate::api::rest::{BROKER_PATH, routes};
-use crate::api::view::{Time, view};
+use crate::api::view::{OrNull, Time, view};
 
 view!(admin::Queue as "Queue", |it| {
     name,
@@ -40,6 +40,15 @@ view!(admin::Queue as "Queue", |it| {
     workers,
     /// Messages that no worker has now.
     lag,
+    /// Messages that were delivered without an acknowledgement, and will be delivered again.
+    retrying,
+    /// Messages that have reached `max_deliveries`. `messages` does not count them.
+    dead_letters,
+    dead_letter_bytes,
+    /// Messages that it has dropped at a limit.
+    dropped,
+    first_dropped_on: OrNull,
+    last_dropped_on: OrNull,
     /// Replays that are under way.
     replays,
     /// Messages that the slowest replay of each partition has yet to get.
