@@ -58,7 +58,7 @@ impl<O: Observer> Machine<O> {
     }
 
     /// The same, in the queues up to `last`.
-    pub(super) fn next_stored_span_through(&self, from: Key, last: QueueId) -> Option<QueueSpan> {
+    pub fn next_stored_span_through(&self, from: Key, last: QueueId) -> Option<QueueSpan> {
         let mut span = self.state.next_span_through(from, last)?;
         span.next = self.entry.1.first_of(span.from.queue).unwrap_or(span.next);
         Some(span)

@@ -9,6 +9,7 @@ use rookery_shard::{
     Backlog, ClaimKey, Command, Drops, Outcome, QueueSize, QueuedMessage, Removal, Removed, StoredMessage,
 };
 use rookery_storage::messages::{Amount, Key, Message, Positions};
+use rookery_storage::retained::Lag;
 use serde::{Deserialize, Serialize};
 
 use super::Feeds;
@@ -65,12 +66,17 @@ pub struct Retried {
 /// The last message that a queue of one broker has dropped at a limit, in one shard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastDrop {
-    /// The cluster time.
+    /// Its date.
     pub at: UnixMillis,
     /// The broker.
     pub broker: BrokerId,
     /// The client, the shared subscription or the partition.
     pub owner: ClientId,
+}
+
+/// Turns the cluster times of `drops` into dates for people.
+pub(super) fn drops_with_dates(drops: Drops, lag: Lag) -> Drops {
+    Drops { first_at: lag.date_of(drops.first_at), last_at: lag.date_of(drops.last_at), ..drops }
 }
 
 impl Feeds {
@@ -86,6 +92,7 @@ impl Feeds {
     /// `None` if this node does not lead the backlog's shard. The inner `None`: there is no such session or partition.
     pub async fn backlog_head(&self, backlog: &Backlog) -> Option<Option<BacklogHead>> {
         let (_, replica) = self.leading(backlog).await?;
+        let lag = self.0.config.host.lag();
         Some(replica.read(|state| {
             let (id, queue) = state.backlog(backlog)?;
             Some(BacklogHead {
@@ -93,13 +100,13 @@ impl Feeds {
                 next: queue.next(),
                 size: queue.size(),
                 reader: state.reader_of(backlog),
-                drops: queue.drops(),
+                drops: queue.drops().map(|drops| drops_with_dates(drops, lag)),
             })
         }))
     }
 
     /// The first messages at `positions`, if the backlog still has this `queue`. The last one may exceed the bytes of `most`.
-    /// `None` if this node does not lead the backlog's shard.
+    /// Their times are dates, not cluster times. `None` if this node does not lead the backlog's shard.
     pub async fn read_backlog(
         &self,
         backlog: &Backlog,
@@ -111,7 +118,16 @@ impl Feeds {
         if !replica.has_queue(backlog, queue) {
             return Some(Vec::new());
         }
-        spawn_blocking(move || replica.read_entries(queue, positions, most)).await.ok()
+        let mut entries = spawn_blocking(move || replica.read_entries(queue, positions, most)).await.ok()?;
+        let lag = self.0.config.host.lag();
+        if lag != Lag::default() {
+            for stored in entries.iter_mut().filter_map(|entry| entry.message.as_mut()) {
+                if let Some(message) = QueuedMessage::decode(&stored.body) {
+                    stored.body = QueuedMessage { queued_at: lag.date_of(message.queued_at), ..message }.encode();
+                }
+            }
+        }
+        Some(entries)
     }
 
     /// Carries out a removal, whose sizes it fills in. `None` if this node does not lead the backlog's shard, or if the
@@ -162,11 +178,16 @@ impl Feeds {
     /// The drops of the last hour in the shards that this node leads: the last one for each shard and broker.
     pub fn recent_drops(&self) -> Vec<LastDrop> {
         let Some(now) = self.0.config.host.time() else { return Vec::new() };
+        let lag = self.0.config.host.lag();
         let mut drops = Vec::new();
         for (_, replica) in self.led() {
             replica.read(|state| {
                 let recent = state.last_drops().filter(|(_, at, _)| now.0.abs_diff(at.0) < RECENT_MILLIS);
-                drops.extend(recent.map(|(broker, at, owner)| LastDrop { at, broker, owner: owner.clone() }));
+                drops.extend(recent.map(|(broker, at, owner)| LastDrop {
+                    at: lag.date_of(at),
+                    broker,
+                    owner: owner.clone(),
+                }));
             });
         }
         drops
@@ -180,9 +201,9 @@ impl Replica {
 
     /// The first consecutive `positions` whose messages are in the queue and in the store.
     fn first_span(&self, queue: QueueId, positions: &Range<u64>) -> Option<Range<u64>> {
-        let span = self.machine.lock().next_stored_span(Key { queue, position: positions.start })?;
+        let span = self.machine.lock().next_stored_span_through(Key { queue, position: positions.start }, queue)?;
         let found = span.from.position..span.end.min(span.next).min(positions.end);
-        (span.from.queue == queue && !found.is_empty()).then_some(found)
+        (!found.is_empty()).then_some(found)
     }
 
     /// Blocks.

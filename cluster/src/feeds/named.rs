@@ -12,6 +12,7 @@ use rookery_shard::worker_api::{PartitionFailures, SeenPartition};
 use rookery_shard::{ClaimKey, Command, Outcome, QueuedMessage, ShardState};
 use rookery_storage::messages::{Amount, Key};
 
+use super::backlogs::drops_with_dates;
 use super::replica::Replica;
 use super::{Feeds, FeedsConfig};
 
@@ -56,6 +57,7 @@ impl Feeds {
 /// The partitions that a replica has of one broker, or of all.
 pub(super) fn see(config: &FeedsConfig, replica: &Replica, broker: Option<BrokerId>) -> Vec<SeenPartition> {
     let now = config.host.time();
+    let time_lag = config.host.lag();
     let see = |state: &ShardState, key: &ClaimKey| {
         let (Partition { queue: id, topics }, (_, queue)) = (Partition::parse(&key.client)?, state.work_of(key)?);
         let (_, replayed) = state.replayed(key)?;
@@ -85,7 +87,7 @@ pub(super) fn see(config: &FeedsConfig, replica: &Replica, broker: Option<Broker
                 retrying: queue.attempted() as u64,
                 dead_letters: dead_letters.messages,
                 dead_letter_bytes: dead_letters.bytes,
-                drops: queue.drops(),
+                drops: queue.drops().map(|drops| drops_with_dates(drops, time_lag)),
             },
         })
     };

@@ -23,7 +23,7 @@ pub use self::load::load;
 pub use self::memory::budgets;
 
 /// Every reason is reported from 0 on. Prometheus sees no increase in a counter that appears with its first value.
-const DROP_REASONS: [DropReason; 23] = [
+const DROP_REASONS: [DropReason; 24] = [
     DropReason::Subscriber(Dropped::TooLarge),
     DropReason::Subscriber(Dropped::SlowSubscriber),
     DropReason::Subscriber(Dropped::QueueFull),
