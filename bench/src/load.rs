@@ -255,14 +255,17 @@ impl Load {
                     Seen::Message(stamp, answer) => {
                         let from = stamp.publisher as usize;
                         let (flow, number) = plan.flow(at, stamp).ok_or("a message for another client")?;
+                        let fails = plan.fails(stamp);
                         if flows[flow].on_message(number) {
-                            delivered += 1;
+                            delivered += u64::from(!fails);
                             publishers[from].received += 1;
                             latency.saturating_record((now.get().saturating_sub(stamp.sent)) / 1000);
                             wake(&mut publishers[from], awake, from);
                         }
-                        if let Some(answer) = answer {
-                            answer.write(out);
+                        match answer {
+                            Some(answer) if fails => answer.write_error(out),
+                            Some(answer) => answer.write(out),
+                            None => {}
                         }
                     }
                     Seen::Received(answer) => {

@@ -64,6 +64,12 @@ pub struct BenchOptions {
     /// The subscribers are offline while --count messages are published, and then resume their sessions.
     #[arg(long)]
     pub away: bool,
+    /// The subscribers consume this named queue. It must be empty, and have the filter `bench/#` (shared).
+    #[arg(long, value_name = "NAME")]
+    pub queue: Option<String>,
+    /// The subscribers answer so many of 100 messages with an error code, each time. Only the others count as delivered.
+    #[arg(long, value_name = "PERCENT", default_value_t = 0, value_parser = clap::value_parser!(u64).range(0..100))]
+    pub failing: u64,
     /// Quality of service for publishing and subscribing.
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..=2))]
     pub qos: u8,
@@ -188,6 +194,12 @@ impl BenchOptions {
         }
         if (self.kept || self.away) && !self.scenario.has_subscribers() {
             return bad("--kept and --away are for fanout, fanin, pairs, wild, shared, latency and fleet");
+        }
+        if self.queue.is_some() && (self.scenario != Scenario::Shared || self.away) {
+            return bad("--queue is for shared, without --away");
+        }
+        if self.failing > 0 && (self.queue.is_none() || self.qos != 1 || self.version() != Version::V5) {
+            return bad("--failing needs --queue, --qos 1 and --mqtt 5");
         }
         if (self.ca.is_some() || self.full_handshakes) && !self.has_tls() {
             return bad("--ca and --full-handshakes need a --url with mqtts:// or wss://");

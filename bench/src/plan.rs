@@ -11,6 +11,8 @@ pub(super) struct Plan {
     pub(super) subscribers: Vec<Reader>,
     pub(super) publishers: Vec<Writer>,
     shape: Shape,
+    /// How many of 100 messages the subscribers answer with an error code.
+    failing: u64,
 }
 
 /// A subscriber's server (its index in the list of servers) and filters.
@@ -65,18 +67,32 @@ impl Plan {
                 (0..subs).map(|n| reader(n * beside, wild::filters(&format!("bench/{run}"), n))).collect(),
                 (0..pubs).map(|n| writer(n * beside, format!("bench/{run}/0/0/0/0"))).collect(),
             ),
-            Scenario::Shared => (
-                Shape::Shared,
-                (0..subs).map(|n| reader(n * beside, vec![format!("$share/g/{}", topic(0))])).collect(),
-                (0..pubs).map(|n| writer(n * beside, topic(0))).collect(),
-            ),
+            Scenario::Shared => match &options.queue {
+                None => (
+                    Shape::Shared,
+                    (0..subs).map(|n| reader(n * beside, vec![format!("$share/g/{}", topic(0))])).collect(),
+                    (0..pubs).map(|n| writer(n * beside, topic(0))).collect(),
+                ),
+                // The topic chooses the partition.
+                Some(queue) => (
+                    Shape::Shared,
+                    (0..subs).map(|n| reader(n * beside, vec![format!("$queue/{queue}")])).collect(),
+                    (0..pubs).map(|n| writer(n * beside, topic(n))).collect(),
+                ),
+            },
             _ => (
                 Shape::Pairs,
                 (0..pubs).map(|n| reader(n + beside, vec![topic(n)])).collect(),
                 (0..pubs).map(|n| writer(n, topic(n))).collect(),
             ),
         };
-        Self { subscribers, publishers, shape }
+        Self { subscribers, publishers, shape, failing: options.failing }
+    }
+
+    /// Whether the subscribers answer this message with an error code.
+    #[inline]
+    pub(super) fn fails(&self, stamp: Stamp) -> bool {
+        self.failing > 0 && stamp.number % 100 < self.failing
     }
 
     /// The number of flows. A flow is all messages from one publisher to one subscriber, or to the whole group
@@ -208,6 +224,14 @@ mod tests {
         assert_eq!(plan.subscribers[2].filters, ["$share/g/bench/7/0"]);
         assert_eq!(plan.flow(0, stamp(4, 9)), plan.flow(2, stamp(4, 9)));
         assert_eq!((plan.copies(), plan.is_ordered()), (Some(1), false));
+    }
+
+    #[test]
+    fn the_consumers_of_a_queue_fail_the_same_share_of_each_publisher() {
+        let plan = plan("shared --queue jobs --failing 2 --qos 1 --mqtt 5");
+        assert_eq!(plan.subscribers[2].filters, ["$queue/jobs"]);
+        assert_eq!(plan.publishers[3].topic, "bench/7/3");
+        assert_eq!(Vec::from_iter((0..200).filter(|number| plan.fails(stamp(3, *number)))), [0, 1, 100, 101]);
     }
 
     #[test]

@@ -172,6 +172,12 @@ impl Answer {
         let [high, low] = self.id.to_be_bytes();
         out.extend_from_slice(&[self.first, 2, high, low]);
     }
+
+    /// Appends it to `out` with the reason code 0x80 (Unspecified error), which only MQTT 5 has.
+    pub(super) fn write_error(self, out: &mut Vec<u8>) {
+        let [high, low] = self.id.to_be_bytes();
+        out.extend_from_slice(&[self.first, 3, high, low, 0x80]);
+    }
 }
 
 #[cfg(test)]
@@ -212,7 +218,9 @@ mod tests {
         assert_eq!(written(complete), [0x70, 2, 2, 1]);
         assert_eq!(scan(&written(complete)), Seen::Done(true));
         assert_eq!(scan(&written(Answer { first: PUBACK, id: 1 })), Seen::Done(true));
-        assert_eq!(scan(&[0x40, 3, 0, 1, 0x97]), Seen::Done(false));
+        let mut error = Vec::new();
+        Answer { first: PUBACK, id: 1 }.write_error(&mut error);
+        assert_eq!(scan(&error), Seen::Done(false));
         assert_eq!(scan(&[0x50, 3, 0, 1, 0x97]), Seen::Done(false));
         assert_eq!(scan(&[0x50, 3, 0, 1, 0x10]), Seen::Received(Answer { first: PUBREL, id: 1 }));
         assert!(super::scan(&[0x50, 1, 0], Version::V5).is_err());
