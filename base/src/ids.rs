@@ -148,6 +148,22 @@ hex_id! {
     LinkId
 }
 
+/// The beginning of the client ID of a push subscription's session.
+const PUSH_CLIENT_PREFIX: &str = "$push/";
+
+impl PushId {
+    /// The client ID of the push subscription's session.
+    pub fn client_id(self, name: &str) -> ClientId {
+        format!("{PUSH_CLIENT_PREFIX}{name}/{self}").into()
+    }
+}
+
+/// Whether a client ID has the form of [`PushId::client_id`]. No client from outside may have such an ID.
+pub fn is_push_client_id(id: &str) -> bool {
+    let parts = id.strip_prefix(PUSH_CLIENT_PREFIX).and_then(|rest| rest.split_once('/'));
+    parts.is_some_and(|(_, id)| id.parse::<PushId>().is_ok())
+}
+
 /// The beginning of the client ID of a link's sessions in its own cluster.
 const LINK_CLIENT_PREFIX: &str = "$link/";
 

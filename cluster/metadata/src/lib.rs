@@ -97,7 +97,6 @@ pub use outcome::{Created, Outcome, Refused, RefusedKind};
 pub use placement::{MAX_SHARDS, slot_of};
 pub use pushes::{
     MAX_PUSHES, MAX_PUSHES_OF_ACCOUNT, MAX_PUSHES_OF_BROKER, PUSH_ATTEMPTS, Push, PushChange, PushPatch, PushTarget,
-    is_push_client_id,
 };
 pub use queues::{MAX_ACK_TIMEOUT_S, MAX_DELIVERIES, PARTITION_BYTES, QueueChange, QueuePatch};
 pub use recovery::RecoveryStep;

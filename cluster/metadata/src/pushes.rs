@@ -31,8 +31,6 @@ const SHARED: SharedLimit =
 pub const PUSH_ATTEMPTS: RangeInclusive<u32> = 2..=1000;
 /// Longest filter, and longest dead-letter topic, bytes.
 const MAX_TOPIC_BYTES: usize = 1024;
-/// The beginning of the client ID of a push subscription's session.
-const CLIENT_PREFIX: &str = "$push/";
 
 /// A push subscription: nodes send the messages that match its filter to its URL.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,14 +87,8 @@ pub enum PushChange {
 impl Push {
     /// The client ID of its session.
     pub fn client_id(&self) -> ClientId {
-        format!("{CLIENT_PREFIX}{}/{}", self.name, self.id).into()
+        self.id.client_id(self.name.as_str())
     }
-}
-
-/// Whether a client ID has the form of [`Push::client_id`]. No client from outside may have such an ID.
-pub fn is_push_client_id(id: &str) -> bool {
-    let parts = id.strip_prefix(CLIENT_PREFIX).and_then(|rest| rest.split_once('/'));
-    parts.is_some_and(|(_, id)| id.parse::<PushId>().is_ok())
 }
 
 impl State {

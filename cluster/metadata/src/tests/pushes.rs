@@ -1,6 +1,7 @@
 //! Push subscriptions.
 
 use rookery_base::ids::PushId;
+use rookery_base::ids::is_push_client_id;
 
 use super::*;
 

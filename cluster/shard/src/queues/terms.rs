@@ -2,14 +2,11 @@
 
 use std::num::NonZeroU32;
 
-use rookery_base::ids::{BrokerId, QueueId, is_link_client_id};
+use rookery_base::ids::{BrokerId, QueueId, is_link_client_id, is_push_client_id};
 use serde::{Deserialize, Serialize};
 
 use crate::notes::NoteId;
 use crate::{ClaimKey, Outcome, Queue, ShardState};
-
-/// The client IDs of push subscriptions begin with this.
-const PUSH_PREFIX: &str = "$push/";
 
 /// What the shard's leader has last told it about a broker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,7 +76,7 @@ impl ShardState {
         let mut longer = Vec::new();
         for (key, session) in self.sessions.range(first..).take_while(|(key, _)| key.broker == broker) {
             let is_exempt = is_link_client_id(&key.client)
-                || key.client.starts_with(PUSH_PREFIX)
+                || is_push_client_id(&key.client)
                 || self.note(NoteId::Session(session.id)).is_some_and(|note| note.is_lossless);
             if !is_exempt && self.holder(key).is_none() && session.kept_for.is_some_and(|expiry| expiry > most) {
                 longer.push(key.clone());

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use rookery_base::clock::UnixMillis;
-use rookery_base::ids::{BrokerId, ClientId, is_link_client_id};
+use rookery_base::ids::{BrokerId, ClientId, is_link_client_id, is_push_client_id};
 use rookery_base::limits::USUAL_PACKET_BYTES;
 use rookery_base::rng::SystemRng;
 use rookery_base::topics::{Acl, Variables};
 use rookery_broker::core::{Admitted, AuthRequest, Certificate, Principal, Settings, UserNameRule};
 use rookery_broker::mqtt::codec::ReasonCode;
 use rookery_broker::mqtt::session::Ending;
-use rookery_metadata::{AuthType, State, is_push_client_id};
+use rookery_metadata::{AuthType, State};
 use rookery_shard::worker_api::Ownership;
 
 use super::settings_of;
