@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use rookery_check::history::Reply;
+use rookery_proto::admin::backlogs_client::BacklogsClient;
 use rookery_proto::admin::brokers_client::BrokersClient;
 use rookery_proto::admin::changes_client::ChangesClient;
 use rookery_proto::admin::cluster_client::ClusterClient;
@@ -72,6 +73,10 @@ impl Admin {
 
     pub fn queues(&self) -> QueuesClient<Via> {
         QueuesClient::new(self.0.clone())
+    }
+
+    pub fn backlogs(&self) -> BacklogsClient<Via> {
+        BacklogsClient::new(self.0.clone())
     }
 
     pub fn ingests(&self) -> IngestsClient<Via> {

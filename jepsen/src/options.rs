@@ -97,6 +97,9 @@ pub struct RunOptions {
     /// The workloads, with commas
     #[arg(long, value_name = "NAMES", value_delimiter = ',', ignore_case = true, default_value = "all")]
     pub workload: Vec<Workload>,
+    /// The workloads share one broker, except those that need their own settings
+    #[arg(long)]
+    pub one_broker: bool,
     /// Faults or their families, with commas, or `all` or `none`; `doctor` lists them. `A+B` begins B while A lasts [default: kill,partition]
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     pub faults: Vec<Choice>,
@@ -145,6 +148,7 @@ pub struct RunOptions {
 #[derive(Debug)]
 pub struct Plan {
     pub workloads: Vec<Workload>,
+    pub has_one_broker: bool,
     /// The faults that will be injected, and those that this machine cannot inject, with the reason.
     pub faults: Vec<Choice>,
     pub skipped: Vec<(String, String)>,
@@ -241,6 +245,7 @@ impl RunOptions {
         let (workloads, arguments) = Default::default();
         let mut plan = Plan {
             workloads,
+            has_one_broker: self.one_broker,
             faults,
             skipped,
             nodes,
@@ -293,6 +298,7 @@ impl RunOptions {
             Workload::Ingest if plan.has(Fault::damages_data) => {
                 Some("promises nothing if a disk loses what was synced")
             }
+            Workload::Jobs if plan.upgrades() => Some("needs queue options that the last release lacks"),
             _ if hosts.is_empty() => None,
             Workload::Backup | Workload::Hubs => Some("needs the suite's own cluster"),
             Workload::Ingest if rest.is_empty() => Some("needs --rest"),
@@ -347,7 +353,7 @@ impl RunOptions {
             ("callback", callback.map(|ip| ip.to_string())),
         ];
         let words = options.into_iter().filter_map(|(name, value)| Some([format!("--{name}"), value?])).flatten();
-        words.chain(self.scale.arguments()).collect()
+        words.chain(self.one_broker.then(|| "--one-broker".to_owned())).chain(self.scale.arguments()).collect()
     }
 }
 
@@ -370,7 +376,7 @@ mod tests {
     fn the_printed_command_makes_the_same_plan() {
         let mut nodes = std::collections::BTreeSet::new();
         for seed in 0..100 {
-            let first = plan("--faults kill,disk", seed, true).unwrap();
+            let first = plan("--faults kill,disk --one-broker", seed, true).unwrap();
             let again = plan(&first.arguments.join(" "), seed, true).unwrap();
             assert_eq!(format!("{first:?}"), format!("{again:?}"));
             nodes.insert(first.nodes);
@@ -401,6 +407,7 @@ mod tests {
             ("--faults kill-minority --nodes 2", "needs more nodes"),
             ("--faults server --workload queue", "need the workload hook"),
             ("--faults disk --workload ingest --nodes 3", "promises nothing"),
+            ("--faults upgrade --old-program old --workload jobs --nodes 3", "the last release lacks"),
             ("--home serve --nodes 6", "needs 7 nodes"),
             ("--faults all --cores 1", "need a fault of the family overload"),
             ("--faults overload --cores NaN", "from 0.01 to 64"),

@@ -34,6 +34,8 @@ const FINISH_TIMEOUT: Duration = Duration::from_secs(90);
 /// after 10 seconds. And nodes wait longer and longer for a server that has failed.
 const PATIENCE: Duration = Duration::from_secs(12);
 const SERVER_PATIENCE: Duration = Duration::from_secs(40);
+/// A good job that was in flight with several crashes waits for its retry, twice as long each time.
+const JOB_PATIENCE: Duration = Duration::from_secs(40);
 /// A hub waits 30 seconds for a reliable client before it sends `disconnected`.
 const HUB_PATIENCE: Duration = Duration::from_secs(45);
 /// What a node with a mutant logs when it starts.
@@ -110,6 +112,8 @@ fn env(plan: &Plan, hosts: &Hosts, history: &Recorder) -> Env {
         sessions: plan.sessions as usize,
         time: plan.time,
         home: plan.home,
+        has_one_broker: plan.has_one_broker,
+        has_old_nodes: plan.upgrades(),
         ..Env::new(history, hosts, plan.seed)
     }
 }
@@ -261,14 +265,24 @@ async fn finish(plan: &Plan, stage: &mut Stage, failing: &Cell<usize>) -> Result
     timeout(FINISH_TIMEOUT, finished).await.unwrap_or_else(|_| Err(unfinished().into()))?;
     env.phase.send_replace(Phase::Drain);
     all_subscribers_connect(&env).await;
-    let has_failed_servers = plan.has(|fault| family(fault.name) == "server");
-    let patience = if has_failed_servers { SERVER_PATIENCE } else { PATIENCE };
-    drain(&env, if plan.workloads.contains(&Workload::Hubs) { HUB_PATIENCE } else { patience }).await;
+    drain(&env, patience(plan)).await;
     if let Some(listener) = stage.listeners.try_join_next() {
         listener.context("a client of the suite failed")?;
     }
     env.history.record(Event::Drained);
     futures_util::future::try_join_all(stage.closers.drain(..)).await.map(drop)
+}
+
+fn patience(plan: &Plan) -> Duration {
+    if plan.workloads.contains(&Workload::Hubs) {
+        HUB_PATIENCE
+    } else if plan.workloads.contains(&Workload::Jobs) {
+        JOB_PATIENCE
+    } else if plan.has(|fault| family(fault.name) == "server") {
+        SERVER_PATIENCE
+    } else {
+        PATIENCE
+    }
 }
 
 /// Waits until everything has arrived, or nothing has arrived for the time of `patience`.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::faults::Faults;
-use crate::history::{Conn, End, Entry, Event, Message, Node, Reply, Request, Time};
+use crate::history::{Conn, End, Entry, Event, Message, Node, Reply, Request, SECOND, Time};
 
 /// All that is known of one connection.
 #[derive(Default)]
@@ -50,6 +50,17 @@ pub struct Subscription<'a> {
     pub granted: usize,
 }
 
+/// The time in which a client may have lacked a subscription, because it had unsubscribed.
+pub struct Unsubscription<'a> {
+    pub filter: &'a str,
+    /// The UNSUBSCRIBE and its UNSUBACK.
+    pub asked: usize,
+    pub confirmed: Option<usize>,
+    /// The client's next SUBSCRIBE to the filter, and the next SUBACK that granted it.
+    pub renewal_asked: Option<usize>,
+    pub renewed: Option<usize>,
+}
+
 /// All that is known of one message or will.
 #[derive(Default)]
 pub struct Published<'a> {
@@ -57,6 +68,7 @@ pub struct Published<'a> {
     pub qos: u8,
     pub retain: bool,
     pub is_will: bool,
+    pub expiry_s: Option<u32>,
     /// The connection on which it was sent first, and when.
     pub conn: Conn,
     pub sent: usize,
@@ -117,13 +129,22 @@ pub struct Facts<'a> {
     pub connections: BTreeMap<Conn, Connection<'a>>,
     pub messages: BTreeMap<Message, Published<'a>>,
     pub calls: BTreeMap<u64, Call<'a>>,
+    /// By client ID.
+    pub unsubscriptions: BTreeMap<&'a str, Vec<Unsubscription<'a>>>,
     pub drained: Option<usize>,
 }
 
 impl<'a> Facts<'a> {
     pub fn of(entries: &'a [Entry]) -> Self {
-        let (connections, messages, calls) = Default::default();
-        let mut facts = Self { entries, faults: Faults::of(entries), connections, messages, calls, drained: None };
+        let mut facts = Self {
+            entries,
+            faults: Faults::of(entries),
+            connections: BTreeMap::new(),
+            messages: BTreeMap::new(),
+            calls: BTreeMap::new(),
+            unsubscriptions: BTreeMap::new(),
+            drained: None,
+        };
         for (position, entry) in entries.iter().enumerate() {
             facts.add(position, &entry.event);
         }
@@ -149,15 +170,26 @@ impl<'a> Facts<'a> {
                 let connection = self.connections.get_mut(conn)?;
                 (connection.answered, connection.session_present) = (Some((position, *code)), *session_present);
             }
+            Event::Subscribe { conn, filter } => {
+                self.last_unsubscription(*conn, filter)?.renewal_asked.get_or_insert(position);
+            }
             &Event::Suback { conn, ref filter, code } if code <= 2 => {
                 let subscription = Subscription { conn, filter, qos: code, granted: position };
                 self.connections.get_mut(&conn)?.subscriptions.push(subscription);
+                self.last_unsubscription(conn, filter)?.renewed.get_or_insert(position);
             }
+            Event::Unsubscribe { conn, filter } => {
+                let begun =
+                    Unsubscription { filter, asked: position, confirmed: None, renewal_asked: None, renewed: None };
+                self.unsubscriptions.entry(self.connections.get(conn)?.client).or_default().push(begun);
+            }
+            Event::Unsuback { conn, filter } => self.last_unsubscription(*conn, filter)?.confirmed = Some(position),
             &Event::Publish { conn, message, ref topic, qos, retain } => {
                 self.connections.get(&conn)?;
                 let first = || Published { topic, qos, retain, conn, sent: position, ..Default::default() };
                 self.messages.entry(message).or_insert_with(first).last_sent = position;
             }
+            Event::Expires { message, seconds } => self.messages.get_mut(message)?.expiry_s = Some(*seconds),
             Event::Puback { conn, message, code } if *code < 0x80 => {
                 let (connection, message) = (self.connections.get_mut(conn)?, self.messages.get_mut(message)?);
                 message.acknowledged.get_or_insert(position);
@@ -181,6 +213,11 @@ impl<'a> Facts<'a> {
             _ => {}
         }
         Some(())
+    }
+
+    fn last_unsubscription(&mut self, conn: Conn, filter: &str) -> Option<&mut Unsubscription<'a>> {
+        let client = self.connections.get(&conn)?.client;
+        self.unsubscriptions.get_mut(client)?.iter_mut().rfind(|it| it.filter == filter)
     }
 
     pub fn time(&self, position: usize) -> Time {
@@ -207,6 +244,15 @@ impl<'a> Facts<'a> {
     /// The acknowledged messages, each with the position of its acknowledgement.
     pub fn acknowledged(&self) -> impl Iterator<Item = (Message, &Published<'a>, usize)> {
         self.messages.iter().filter_map(|(id, message)| Some((*id, message, message.acknowledged?)))
+    }
+
+    /// The acknowledged messages that cannot have expired before the end of the history.
+    pub fn unexpired(&self) -> impl Iterator<Item = (Message, &Published<'a>, usize)> {
+        let end = self.entries.last().map_or(0, |entry| entry.at);
+        // A node may round the interval down to whole seconds.
+        self.acknowledged().filter(move |(_, message, _)| {
+            message.expiry_s.is_none_or(|seconds| self.time(message.sent) + Time::from(seconds) * SECOND > end + SECOND)
+        })
     }
 }
 

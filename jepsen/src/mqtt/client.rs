@@ -27,6 +27,10 @@ pub struct Options {
     pub wills: Option<&'static str>,
     /// The filter and QoS that it subscribes to whenever it has no session.
     pub filter: Option<(String, u8)>,
+    /// Whether it sometimes unsubscribes before it leaves, with messages that it has not acknowledged.
+    pub unsubscribes: bool,
+    /// For a consumer of QoS 1 jobs: what it does with a job of this topic.
+    pub handling: Option<fn(&str) -> Handling>,
     pub payload_bytes: usize,
     pub ping_after: Duration,
 }
@@ -40,6 +44,8 @@ impl Default for Options {
             recorded: true,
             wills: None,
             filter: None,
+            unsubscribes: false,
+            handling: None,
             payload_bytes: 64,
             ping_after,
         }
@@ -50,6 +56,16 @@ impl Options {
     pub fn subscribed(self, filter: impl Into<String>, qos: u8) -> Self {
         Self { filter: Some((filter.into(), qos)), ..self }
     }
+}
+
+/// What a consumer does with a job.
+pub enum Handling {
+    /// It sends PUBACK with this reason code.
+    Answer(u8),
+    /// It never answers, and goes on with the next job.
+    Skip,
+    /// It closes the connection, once its earlier answers are written.
+    Crash,
 }
 
 /// What came from the server.
@@ -77,6 +93,8 @@ pub struct Client {
     history: Recorder,
     session: Session,
     is_subscribed: bool,
+    /// Until its next connection, it neither acknowledges nor records messages. So the cluster still owes them.
+    ignores_messages: bool,
     connections: u16,
     link: Option<(Conn, Node, Link)>,
 }
@@ -84,7 +102,18 @@ pub struct Client {
 impl Client {
     pub fn new(history: &Recorder, id: &str, token: &str, options: Options) -> Self {
         let (id, token, history, session) = (id.to_owned(), token.to_owned(), history.clone(), Session::default());
-        Self { id, options, newest: 0, token, history, session, is_subscribed: false, connections: 0, link: None }
+        Self {
+            id,
+            options,
+            newest: 0,
+            token,
+            history,
+            session,
+            is_subscribed: false,
+            ignores_messages: false,
+            connections: 0,
+            link: None,
+        }
     }
 
     /// Another client with the same ID and credential, and no state.
@@ -110,6 +139,7 @@ impl Client {
     /// Makes one attempt to connect, and to subscribe if that is due. The error is for people.
     pub async fn connect(&mut self, host: &Host) -> Result<(), String> {
         self.hang_up();
+        self.ignores_messages = false;
         let (conn, node, persistent) = (self.history.number(), host.node, self.options.persistent);
         self.connections = (self.connections + 1) % 3000;
         let keep_alive = KEEP_ALIVE_S + self.connections;
@@ -184,12 +214,48 @@ impl Client {
         if code == qos { Ok(()) } else { Err(format!("SUBACK {code:#04X}")) }
     }
 
+    /// Ends the subscription of its options. Its next connection subscribes again, even if this fails.
+    pub async fn unsubscribe(&mut self) -> Result<(), String> {
+        let (conn, ..) = *self.link.as_ref().ok_or("not connected")?;
+        let (filter, _) = self.options.filter.clone().ok_or("not subscribed")?;
+        let id = self.session.next_id();
+        self.is_subscribed = false;
+        self.record(|| Event::Unsubscribe { conn, filter: filter.clone() });
+        self.send(Packet::Unsubscribe(id, filter.clone()));
+        let unsuback = |incoming| match incoming {
+            Incoming::Other(Packet::Unsuback(of, code)) if of == id => Some(code),
+            _ => None,
+        };
+        let code = self.expect("UNSUBACK", unsuback).await?;
+        if code >= 0x80 {
+            return Err(format!("UNSUBACK {code:#04X}"));
+        }
+        self.record(|| Event::Unsuback { conn, filter });
+        Ok(())
+    }
+
+    /// Leaves the further messages of this connection unacknowledged, as an application that is shutting down.
+    pub fn ignore_messages(&mut self) {
+        self.ignores_messages = true;
+    }
+
     /// Queues a new message. `topic` gets its number.
     pub fn publish(&mut self, topic: impl FnOnce(Message) -> String, qos: u8, retain: bool) -> Message {
+        self.publish_expiring(topic, qos, retain, None)
+    }
+
+    /// The same with a Message Expiry Interval in seconds, which needs MQTT 5.
+    pub fn publish_expiring(
+        &mut self,
+        topic: impl FnOnce(Message) -> String,
+        qos: u8,
+        retain: bool,
+        expiry: Option<u32>,
+    ) -> Message {
         let message = self.history.number();
         let payload = payload(message, self.options.payload_bytes);
-        let packet =
-            self.session.publish(message, Publish { id: 0, topic: topic(message), payload, qos, retain, dup: false });
+        let publish = Publish { id: 0, topic: topic(message), payload, qos, retain, dup: false, expiry };
+        let packet = self.session.publish(message, publish);
         self.send_message(message, packet);
         message
     }
@@ -207,8 +273,11 @@ impl Client {
 
     fn send_message(&mut self, message: Message, packet: Packet) {
         let Some((conn, ..)) = self.link else { return };
-        if let Packet::Publish(Publish { topic, qos, retain, .. }) = &packet {
+        if let Packet::Publish(Publish { topic, qos, retain, expiry, .. }) = &packet {
             self.record(|| Event::Publish { conn, message, topic: topic.clone(), qos: *qos, retain: *retain });
+            if let Some(seconds) = *expiry {
+                self.record(|| Event::Expires { message, seconds });
+            }
         }
         self.send(packet);
     }
@@ -238,11 +307,17 @@ impl Client {
         let conn = *conn;
         let packet = match link.receive().await {
             Ok(Packet::Disconnect(code)) => return Err(self.close(End::Told(code))),
-            Ok(packet @ (Packet::Connack { .. } | Packet::Suback(..))) => return Ok(Incoming::Other(packet)),
+            Ok(packet @ (Packet::Connack { .. } | Packet::Suback(..) | Packet::Unsuback(..))) => {
+                return Ok(Incoming::Other(packet));
+            }
+            Ok(packet @ Packet::Publish(_)) if self.ignores_messages => return Ok(Incoming::Other(packet)),
             Ok(packet) => packet,
             Err(end) => return Err(self.close(end)),
         };
-        let reaction = self.session.react(packet);
+        let reaction = match (packet, self.options.handling) {
+            (Packet::Publish(job), Some(handling)) => return self.work(conn, handling(&job.topic), job).await,
+            (packet, _) => self.session.react(packet),
+        };
         reaction.answer.into_iter().for_each(|answer| self.send(answer));
         if let Some((message, code)) = reaction.acknowledged {
             self.record(|| Event::Puback { conn, message, code });
@@ -251,7 +326,26 @@ impl Client {
         Ok(reaction.delivered.map_or(Incoming::Other(Packet::Ping), |publish| self.take(conn, publish)))
     }
 
-    fn take(&mut self, conn: Conn, Publish { topic, payload, qos, retain, dup, .. }: Publish) -> Incoming {
+    async fn work(&mut self, conn: Conn, handling: Handling, job: Publish) -> Result<Incoming, End> {
+        let id = job.id;
+        let (message, _) = parse_payload(&job.payload);
+        let incoming = self.take(conn, job);
+        match handling {
+            Handling::Answer(code) => {
+                self.record(|| Event::JobAnswered { conn, message, code });
+                self.send(Packet::Puback(id, code));
+            }
+            Handling::Skip => {}
+            Handling::Crash => {
+                let (_, _, link) = self.link.as_mut().ok_or(End::HungUp)?;
+                let end = link.flush().await.err().unwrap_or(End::HungUp);
+                return Err(self.close(end));
+            }
+        }
+        Ok(incoming)
+    }
+
+    fn take(&mut self, conn: Conn, Publish { topic, payload, qos, retain, dup, expiry, .. }: Publish) -> Incoming {
         let (message, hooked) = parse_payload(&payload);
         self.newest = self.newest.max(message);
         self.record(|| match topic.starts_with("$events/").then(|| serde_json::from_slice(&payload)) {
@@ -260,6 +354,9 @@ impl Client {
             }
             _ => Event::Receive { conn, message, topic: topic.clone(), qos, dup, retained: retain, hooked },
         });
+        if let Some(seconds) = expiry {
+            self.record(|| Event::ExpiryLeft { conn, message, seconds });
+        }
         Incoming::Message { message, topic }
     }
 

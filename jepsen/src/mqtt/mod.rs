@@ -6,5 +6,5 @@ mod link;
 mod session;
 pub mod wire;
 
-pub use client::{Client, Incoming, Options};
+pub use client::{Client, Handling, Incoming, Options};
 pub use session::{HOOK_MARK, parse_payload};

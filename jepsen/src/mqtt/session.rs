@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     fn qos2(id: u16) -> Publish {
-        Publish { id, topic: "t".into(), payload: payload(7, 10), qos: 2, retain: false, dup: false }
+        Publish { id, topic: "t".into(), payload: payload(7, 10), qos: 2, retain: false, dup: false, expiry: None }
     }
 
     #[test]

@@ -22,6 +22,8 @@ pub struct Publish {
     pub qos: u8,
     pub retain: bool,
     pub dup: bool,
+    /// The Message Expiry Interval, seconds. MQTT 3.1.1 has none.
+    pub expiry: Option<u32>,
 }
 
 /// A packet other than CONNECT. Reason codes are those of MQTT 5.
@@ -36,7 +38,7 @@ pub enum Packet {
     Subscribe(u16, String, u8),
     Suback(u16, u8),
     Unsubscribe(u16, String),
-    Unsuback(u16),
+    Unsuback(u16, u8),
     Ping,
     Disconnect(u8),
 }
@@ -85,7 +87,20 @@ pub fn connect(version: Version, connect: Connect<'_>) -> Result<BytesMut, Error
     Ok(out)
 }
 
-/// Appends a packet that a client may send.
+fn expiry_properties(seconds: u32) -> v5::PublishProperties {
+    v5::PublishProperties {
+        payload_format_indicator: None,
+        message_expiry_interval: Some(seconds),
+        topic_alias: None,
+        response_topic: None,
+        correlation_data: None,
+        user_properties: Vec::new(),
+        subscription_identifiers: Vec::new(),
+        content_type: None,
+    }
+}
+
+/// Appends a packet that a client may send. Any error code of a PUBACK becomes 0x80 (Unspecified error).
 pub fn write(version: Version, packet: Packet, out: &mut BytesMut) -> Result<usize, Error> {
     macro_rules! versioned {
         ($v:ident => $write:expr) => {
@@ -103,11 +118,14 @@ pub fn write(version: Version, packet: Packet, out: &mut BytesMut) -> Result<usi
     }
     // Packets without properties and reason codes are the same in both versions.
     match packet {
-        Packet::Publish(it) => versioned!(v => {
-            let mut packet = v::Publish::from_bytes(it.topic, mqttbytes::qos(it.qos)?, it.payload);
-            (packet.pkid, packet.retain, packet.dup) = (it.id, it.retain, it.dup);
-            packet.write(out)
-        }),
+        Packet::Publish(Publish { id: pkid, topic, payload, qos, retain, dup, expiry }) => {
+            let qos = mqttbytes::qos(qos)?;
+            let properties = expiry.map(expiry_properties);
+            match version {
+                Version::V5 => v5::Publish { dup, qos, retain, topic, pkid, properties, payload }.write(out),
+                Version::V311 => v4::Publish { dup, qos, retain, topic, pkid, payload }.write(out),
+            }
+        }
         Packet::Subscribe(id, filter, qos) => versioned!(v => {
             let mut packet = v::Subscribe::new(filter, mqttbytes::qos(qos)?);
             packet.pkid = id;
@@ -118,13 +136,16 @@ pub fn write(version: Version, packet: Packet, out: &mut BytesMut) -> Result<usi
             packet.pkid = id;
             packet.write(out)
         }),
-        Packet::Puback(id, _) => v4::PubAck::new(id).write(out),
+        Packet::Puback(id, 0) => v4::PubAck::new(id).write(out),
+        Packet::Puback(id, _) => {
+            v5::PubAck { reason: v5::PubAckReason::UnspecifiedError, ..v5::PubAck::new(id) }.write(out)
+        }
         Packet::Pubrec(id, _) => v4::PubRec::new(id).write(out),
         Packet::Pubrel(id) => v4::PubRel::new(id).write(out),
         Packet::Pubcomp(id) => v4::PubComp::new(id).write(out),
         Packet::Ping => v4::PingReq.write(out),
         Packet::Disconnect(_) => v4::Disconnect.write(out),
-        Packet::Connack { .. } | Packet::Suback(..) | Packet::Unsuback(_) => Err(Error::IncorrectPacketFormat),
+        Packet::Connack { .. } | Packet::Suback(..) | Packet::Unsuback(..) => Err(Error::IncorrectPacketFormat),
     }
 }
 
@@ -135,9 +156,9 @@ pub fn read(version: Version, input: &mut BytesMut) -> Result<Option<Packet>, Er
         return Ok(None);
     }
     macro_rules! publish {
-        ($it:ident) => {{
+        ($it:ident, $expiry:expr) => {{
             let (id, qos, retain, dup) = ($it.pkid, $it.qos as u8, $it.retain, $it.dup);
-            Packet::Publish(Publish { id, topic: $it.topic, payload: $it.payload, qos, retain, dup })
+            Packet::Publish(Publish { id, topic: $it.topic, payload: $it.payload, qos, retain, dup, expiry: $expiry })
         }};
     }
     Ok(Some(match version {
@@ -146,13 +167,13 @@ pub fn read(version: Version, input: &mut BytesMut) -> Result<Option<Packet>, Er
                 let reason = it.properties.and_then(|properties| properties.reason_string).unwrap_or_default();
                 Packet::Connack { code: it.code as u8, session_present: it.session_present, reason }
             }
-            v5::Packet::Publish(it) => publish!(it),
+            v5::Packet::Publish(it) => publish!(it, it.properties.and_then(|it| it.message_expiry_interval)),
             v5::Packet::PubAck(it) => Packet::Puback(it.pkid, it.reason as u8),
             v5::Packet::PubRec(it) => Packet::Pubrec(it.pkid, it.reason as u8),
             v5::Packet::PubRel(it) => Packet::Pubrel(it.pkid),
             v5::Packet::PubComp(it) => Packet::Pubcomp(it.pkid),
             v5::Packet::SubAck(it) if it.return_codes.len() == 1 => Packet::Suback(it.pkid, it.return_codes[0] as u8),
-            v5::Packet::UnsubAck(ack) => Packet::Unsuback(ack.pkid),
+            v5::Packet::UnsubAck(it) if it.reasons.len() == 1 => Packet::Unsuback(it.pkid, it.reasons[0] as u8),
             v5::Packet::PingResp => Packet::Ping,
             v5::Packet::Disconnect(it) => Packet::Disconnect(it.reason_code as u8),
             _ => return Err(Error::IncorrectPacketFormat),
@@ -162,7 +183,7 @@ pub fn read(version: Version, input: &mut BytesMut) -> Result<Option<Packet>, Er
                 let code = [0, 0x84, 0x85, 0x88, 0x86, 0x87][it.code as usize];
                 Packet::Connack { code, session_present: it.session_present, reason: String::new() }
             }
-            v4::Packet::Publish(it) => publish!(it),
+            v4::Packet::Publish(it) => publish!(it, None),
             v4::Packet::PubAck(it) => Packet::Puback(it.pkid, 0),
             v4::Packet::PubRec(it) => Packet::Pubrec(it.pkid, 0),
             v4::Packet::PubRel(it) => Packet::Pubrel(it.pkid),
@@ -171,7 +192,7 @@ pub fn read(version: Version, input: &mut BytesMut) -> Result<Option<Packet>, Er
                 [v4::SubscribeReasonCode::Success(qos)] => Packet::Suback(it.pkid, qos as u8),
                 _ => Packet::Suback(it.pkid, 0x80),
             },
-            v4::Packet::UnsubAck(ack) => Packet::Unsuback(ack.pkid),
+            v4::Packet::UnsubAck(ack) => Packet::Unsuback(ack.pkid, 0),
             v4::Packet::PingResp => Packet::Ping,
             _ => return Err(Error::IncorrectPacketFormat),
         },

@@ -74,7 +74,7 @@ impl Connection {
 
     /// Queues a message of QoS 1.
     pub fn publish(&mut self, id: u16, topic: String, payload: Bytes, retain: bool) {
-        self.send(Packet::Publish(Publish { id, topic, payload, qos: 1, retain, dup: false }));
+        self.send(Packet::Publish(Publish { id, topic, payload, qos: 1, retain, dup: false, expiry: None }));
     }
 
     /// The next packet. It may be cancelled at any time.

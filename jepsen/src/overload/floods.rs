@@ -167,7 +167,7 @@ impl Flooder<'_> {
 fn answer(packet: &Packet) -> Option<(u16, u8)> {
     match *packet {
         Packet::Puback(id, code) | Packet::Suback(id, code) => Some((id, code)),
-        Packet::Unsuback(id) => Some((id, 0)),
+        Packet::Unsuback(id, _) => Some((id, 0)),
         _ => None,
     }
 }

@@ -26,7 +26,7 @@ const MUTANT_SHAPE: &str = "--nodes 3 --regions 1 --start formed --sessions 10 -
 /// Short runs with five nodes. The load is light and the shards are few, because CI runs them with a debug build on two cores.
 const QUICK: [&str; 2] = [
     "--workload metadata,takeover,live,subscribe,will,link --faults kill-one,partition-one --regions 3 --start grown --hold 7 --seed 1",
-    "--workload revoke,retained,hook,ingest,queue,qos2,shared,named --faults power-all,members-replace --regions 1 --start formed --hold 1 --seed 2",
+    "--workload revoke,retained,hook,ingest,queue,qos2,shared,named,jobs --one-broker --faults power-all,members-replace --regions 1 --start formed --hold 1 --seed 2",
 ];
 
 /// The runs of the workload `hubs`, which no sweep has.
@@ -184,7 +184,8 @@ fn mix(dice: &Dice) -> String {
         workloads.push(dice.choose(&[Workload::Hook, Workload::Push]));
     }
     let workloads: Vec<String> = workloads.into_iter().map(Workload::name).collect();
-    format!("--workload {} --faults {} --time 60", workloads.join(","), faults.join(","))
+    let sharing = if dice.one_in(2) { " --one-broker" } else { "" };
+    format!("--workload {}{sharing} --faults {} --time 60", workloads.join(","), faults.join(","))
 }
 
 #[cfg(test)]

@@ -85,7 +85,7 @@ async fn watch(env: &Env) {
 pub async fn metadata(stage: &mut Stage) -> Result<()> {
     let register = |number: u64| format!("metadata-{number}");
     for number in 0..REGISTERS {
-        stage.broker(&register(number)).await?;
+        stage.own_broker(&register(number)).await?;
     }
     (0..2).for_each(|_| stage.listen(watch));
     // Readers outnumber writers, so that a lost value is likely to be read before it is replaced.
@@ -118,10 +118,11 @@ pub async fn revoke(stage: &mut Stage) -> Result<()> {
     let revoked = Rc::new(RefCell::new(Vec::new()));
     for _ in 0..REVOKERS {
         let (fresh, revoked) = (fresh.clone(), revoked.clone());
+        let broker = broker.api_name.clone();
         stage.act(async move |env| {
             while let Some(mut client) = Some(&fresh).filter(|_| env.is_loading()).and_then(|it| it.borrow_mut().pop())
             {
-                revoke_one(env, &mut client).await;
+                revoke_one(env, &broker, &mut client).await;
                 revoked.borrow_mut().push(client);
             }
         });
@@ -136,7 +137,7 @@ pub async fn revoke(stage: &mut Stage) -> Result<()> {
 }
 
 /// Revokes the credential of a client that is publishing. The client then goes on for a moment, and tries every node.
-async fn revoke_one(env: &Env, client: &mut Client) {
+async fn revoke_one(env: &Env, broker: &str, client: &mut Client) {
     connect(env, client, None).await;
     let (id, is_over) = (client.id.clone(), Cell::new(false));
     // A revocation names one credential, or all of a client.
@@ -145,7 +146,7 @@ async fn revoke_one(env: &Env, client: &mut Client) {
         env.pause(700..1500).await;
         let request = RevokeRequest {
             namespace: env.namespace.clone(),
-            broker: "revoke".to_owned(),
+            broker: broker.to_owned(),
             jtis: vec![named],
             ..Default::default()
         };

@@ -24,7 +24,7 @@ const QUIET: Duration = Duration::from_secs(3);
 
 pub async fn backup(stage: &mut Stage) -> Result<()> {
     let cluster = stage.env.cluster.clone().context("a backup can be restored only in the suite's own cluster")?;
-    let broker = stage.broker(BROKER).await?;
+    let broker = stage.own_broker(BROKER).await?;
     let options = |number| persistent().subscribed(format!("backup/queued/{number}"), 1);
     let devices = broker.clients("device", SESSIONS as usize, options).await?;
     let mut readers = broker.clients("reader", 1, |_| unrecorded()).await?;

@@ -3,9 +3,11 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use anyhow::Result;
 use rookery_check::history::Message;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
+use super::stage::Broker;
 use super::{Env, Phase, Stage};
 use crate::mqtt::{Client, Options};
 use crate::recorder::now;
@@ -15,6 +17,9 @@ const WINDOW: usize = 32;
 /// A client's pause after a failed attempt to connect. Further ones double it, up to the longest.
 const FIRST_PAUSE_MS: u64 = 100;
 const LONGEST_PAUSE_MS: u64 = 3200;
+/// The Message Expiry Intervals of a publisher whose messages expire, seconds. One ends while many messages still wait. The
+/// other outlasts a short run, so its messages must arrive.
+const EXPIRIES: [Option<u32>; 8] = [Some(2), Some(240), None, None, None, None, None, None];
 
 pub fn clean() -> Options {
     Options::default()
@@ -42,6 +47,13 @@ pub async fn connect(env: &Env, client: &mut Client, place: Option<usize>) {
         sleep(env.dice.millis(pause / 2..pause)).await;
         (host, pause) = (env.any_host(), (pause * 2).min(if is_fleet { LONGEST_PAUSE_MS } else { 4 * FIRST_PAUSE_MS }));
     }
+}
+
+/// Leaves messages unacknowledged for a moment, and then unsubscribes.
+pub async fn shut_down(env: &Env, client: &mut Client) {
+    client.ignore_messages();
+    client.serve_for(env.dice.millis(200..1000)).await;
+    let _ = client.unsubscribe().await;
 }
 
 /// When a subscriber is connected during the load. Times are milliseconds.
@@ -79,6 +91,16 @@ impl Stage {
             let presence = presence(place);
             self.listen(async move |env| subscribe(env, client, place, presence).await);
         }
+    }
+
+    /// With `--one-broker`, a session gets the workload's messages too, so that one publish goes into several kinds of queue.
+    pub async fn audit(&mut self, broker: &Broker) -> Result<()> {
+        if self.env.has_one_broker {
+            let filter = format!("{}/#", broker.name);
+            let auditors = broker.clients("auditor", 1, |_| persistent().subscribed(&filter, 1)).await?;
+            self.subscribers(auditors, |_| Presence::Roams { stays: 1000..6000, away: 0..2000 });
+        }
+        Ok(())
     }
 
     /// Starts publishers, spread evenly over the nodes.
@@ -121,6 +143,9 @@ pub async fn subscribe(env: &Env, mut client: Client, place: usize, presence: Pr
                 if env.has_reached(Phase::Drain) {
                     break;
                 }
+                if client.options.unsubscribes && env.is_loading() && env.dice.one_in(3) {
+                    shut_down(env, &mut client).await;
+                }
                 if env.dice.one_in(2) {
                     client.disconnect().await
                 } else {
@@ -148,6 +173,8 @@ pub struct Publishing {
     pub topic: Box<Topic>,
     pub qos: u8,
     pub retain: bool,
+    /// Whether some messages have a Message Expiry Interval.
+    pub expires: bool,
     /// The time between two bursts, and the messages of each.
     pub pace: Duration,
     pub burst: usize,
@@ -165,11 +192,16 @@ impl Publishing {
             topic: Box::new(topic),
             qos: 1,
             retain: false,
+            expires: false,
             pace,
             burst: 1,
             stays: forever..forever + 1,
             is_loyal: false,
         }
+    }
+
+    pub fn expiring(self) -> Self {
+        Self { expires: true, ..self }
     }
 }
 
@@ -195,7 +227,10 @@ async fn publish(env: &Env, mut client: Client, place: usize, plan: Publishing) 
                     } else if env.is_loading() && now() > leave {
                         client.hang_up();
                     } else if env.is_loading() && has_room {
-                        (0..plan.burst).for_each(|_| _ = client.publish(|id| (plan.topic)(env, id), plan.qos, plan.retain));
+                        for _ in 0..plan.burst {
+                            let expiry = if plan.expires { env.dice.choose(&EXPIRIES) } else { None };
+                            client.publish_expiring(|id| (plan.topic)(env, id), plan.qos, plan.retain, expiry);
+                        }
                     }
                 }
             }

@@ -50,8 +50,13 @@ pub async fn live(stage: &mut Stage) -> Result<()> {
 pub async fn queue(stage: &mut Stage) -> Result<()> {
     let (broker, sessions) = (stage.broker("queue").await?, stage.env.sessions);
     let options = |number: usize| {
-        Options { v311: number % 7 == 6, ping_after: FLEET_PING, ..persistent() }
-            .subscribed(format!("queue/{number}"), 1)
+        Options {
+            v311: number % 7 == 6,
+            ping_after: FLEET_PING,
+            unsubscribes: number.is_multiple_of(2),
+            ..persistent()
+        }
+        .subscribed(format!("queue/{number}"), 1)
     };
     let fleet = broker.clients("device", sessions, options).await?;
     let away = (sessions as u64 * 2 / 5 * 1000 / ROAMING_PER_SECOND).max(1000);
@@ -64,7 +69,7 @@ pub async fn queue(stage: &mut Stage) -> Result<()> {
     });
     let (publishers, pace) = (broker.clients("publisher", 4, |_| persistent()).await?, stage.env.pace(4));
     let topic = move |env: &Env, _| format!("queue/{}", env.dice.number(0..sessions as u64));
-    stage.publishers(publishers, |_| Publishing::new(pace, topic));
+    stage.publishers(publishers, |_| Publishing::new(pace, topic).expiring());
     Ok(())
 }
 
@@ -209,45 +214,48 @@ pub async fn flood(stage: &mut Stage) -> Result<()> {
 
 pub async fn shared(stage: &mut Stage) -> Result<()> {
     let broker = stage.broker("shared").await?;
-    let group = broker.clients("member", 6, |_| persistent().subscribed("$share/workers/shared/#", 1)).await?;
+    // 0.2.0 loses the unacknowledged messages of a member that unsubscribes and leaves.
+    let member = Options { unsubscribes: !stage.env.has_old_nodes, ..persistent() };
+    let group = broker.clients("member", 6, |_| member.clone().subscribed("$share/workers/shared/#", 1)).await?;
     let roams = || Presence::Roams { stays: 500..6000, away: 0..2000 };
     stage.subscribers(group, |number| if number < 2 { Presence::Always } else { roams() });
     let sleepers = broker.clients("sleeper", 2, |_| persistent().subscribed("$share/sleepers/shared/#", 1)).await?;
     stage.subscribers(sleepers, |_| Presence::Never);
     let (publishers, pace) = (broker.clients("publisher", 3, |_| clean()).await?, stage.env.pace(3));
-    stage.publishers(publishers, |number| Publishing::new(pace, move |_, _| format!("shared/{number}")));
-    Ok(())
+    stage.publishers(publishers, |number| Publishing::new(pace, move |_, _| format!("shared/{number}")).expiring());
+    stage.audit(&broker).await
 }
 
 /// No worker has a session, and at times none is connected. One replay follows the queue, and one reads it at the end.
 pub async fn named(stage: &mut Stage) -> Result<()> {
     let broker = stage.broker("named").await?;
     let create = async |host: &Host, request_id| {
-        let (namespace, broker) = (stage.env.namespace.clone(), broker.name.clone());
+        let (namespace, broker) = (stage.env.namespace.clone(), broker.api_name.clone());
         let (name, filter, keep_s, partitions) = ("named".into(), "named/#".into(), 86_400, Some(3));
         let request =
             CreateQueueRequest { namespace, broker, name, filter, keep_s, partitions, request_id, ..<_>::default() };
         host.admin.queues().create(request).await
     };
     stage.env.administer("create a queue", create).await?;
-    let workers = broker.clients("worker", 3, |_| clean().subscribed("$queue/named", 1)).await?;
+    let worker = Options { unsubscribes: true, ..clean() }.subscribed("$queue/named", 1);
+    let workers = broker.clients("worker", 3, |_| worker.clone()).await?;
     stage.subscribers(workers, |_| Presence::Roams { stays: 500..4000, away: 0..4000 });
     let replay = |number| clean().subscribed(["$replay/named/0,0,0", "$replay/named/first"][number], 1);
     let replays = broker.clients("replay", 2, replay).await?;
     stage.subscribers(replays, |number| if number == 0 { Presence::Always } else { Presence::Never });
     let (publishers, pace) = (broker.clients("publisher", 3, |_| clean()).await?, stage.env.pace(3));
-    stage.publishers(publishers, |_| Publishing::new(pace, |_, id| format!("named/{}", id % 16)));
-    Ok(())
+    stage.publishers(publishers, |_| Publishing::new(pace, |_, id| format!("named/{}", id % 16)).expiring());
+    stage.audit(&broker).await
 }
 
 /// The checkers know no brokers. So they hold the two to the promises of one: P5, P6 and P7.
 pub async fn link(stage: &mut Stage) -> Result<()> {
-    let brokers = [stage.broker("link-near").await?, stage.broker("link-far").await?];
+    let brokers = [stage.broker("link-near").await?, stage.own_broker("link-far").await?];
     // With several links, most faults hit a node that runs one.
     for number in 0..LINKS {
         let create = async |host: &Host, request_id| {
             let (namespace, [broker, to_broker]) =
-                (stage.env.namespace.clone(), brokers.each_ref().map(|it| it.name.clone()));
+                (stage.env.namespace.clone(), brokers.each_ref().map(|it| it.api_name.clone()));
             let (name, filter, direction) = (format!("link-{number}"), format!("link/{number}"), "both".into());
             let request = CreateLinkRequest {
                 namespace,

@@ -5,6 +5,7 @@ mod backup;
 mod clients;
 mod connections;
 mod hubs;
+mod jobs;
 mod messages;
 mod newcomers;
 mod owners;
@@ -22,7 +23,7 @@ pub use self::newcomers::Newcomers;
 pub use self::probes::start_probes;
 pub use self::stage::{Env, Phase, Stage};
 
-/// Each has a broker of its own, so any of them can run together.
+/// Each has its own topics and client IDs, so any of them can run together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Workload {
     /// P1: writes and reads settings of brokers at any node
@@ -59,6 +60,8 @@ pub enum Workload {
     Hubs,
     /// P16: a tenant with a few messages a second. Every run with overload has it
     Quiet,
+    /// P17: the consumers of named queues crash on some jobs, refuse or skip others, and leave
+    Jobs,
     /// members of a shared subscription come and go
     Shared,
     /// the workers of a named queue come and go, and others replay it
@@ -104,6 +107,7 @@ impl Workload {
             Self::Hook => Promise::P11,
             Self::Events => Promise::P14,
             Self::Hubs => Promise::P15,
+            Self::Jobs => Promise::P17,
             Self::Shared | Self::Named => Promise::Shared,
             Self::Push => Promise::Push,
             Self::Ingest => Promise::Ingest,
@@ -137,6 +141,7 @@ impl Workload {
             Self::Events => connections::events(stage).await,
             Self::Hubs => hubs::hubs(stage).await,
             Self::Quiet => messages::quiet(stage).await,
+            Self::Jobs => jobs::jobs(stage).await,
             Self::Shared => messages::shared(stage).await,
             Self::Named => messages::named(stage).await,
             Self::Link => messages::link(stage).await,

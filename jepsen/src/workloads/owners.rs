@@ -13,9 +13,9 @@ use crate::mqtt::Client;
 const CLIENT_IDS: u64 = 8;
 
 pub async fn owners(stage: &mut Stage) -> Result<()> {
-    let broker = stage.broker("owners").await?.name;
+    let broker = stage.broker("owners").await?.api_name;
     let (own, other) = (token(&stage.env, &broker).await?, token(&stage.env, &broker).await?);
-    for id in (0..CLIENT_IDS).map(|number| format!("{broker}-device-{number}")) {
+    for id in (0..CLIENT_IDS).map(|number| format!("owners-device-{number}")) {
         let mut owner = Client::new(&stage.env.history, &id, &own, persistent());
         let mut intruder = Client::new(&stage.env.history, &id, &other, unrecorded());
         stage.act(async move |env| {

@@ -23,7 +23,7 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Starts probes for the nodes from 1 to `nodes`. Returns how many of them are failing at any time.
 pub async fn start_probes(stage: &mut Stage, nodes: Node) -> Result<Rc<Cell<usize>>> {
-    let broker = stage.broker("probe").await?;
+    let broker = stage.own_broker("probe").await?;
     let idle = broker.clients("device", CLIENT_IDS.max(2 * PER_NODE * nodes as usize), |_| unrecorded()).await?;
     let (idle, failing) = (Rc::new(RefCell::new(VecDeque::from(idle))), Rc::new(Cell::new(0)));
     for node in (1..=nodes).flat_map(|node| [node; PER_NODE]) {

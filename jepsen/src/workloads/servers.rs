@@ -32,7 +32,7 @@ pub async fn push(stage: &mut Stage) -> Result<()> {
     let (env, filter) = (&stage.env, "push/#".to_owned());
     let request = CreatePushSubscriptionRequest {
         namespace: env.namespace.clone(),
-        broker: broker.name.clone(),
+        broker: broker.api_name.clone(),
         name: "all".to_owned(),
         filter: filter.clone(),
         url,
@@ -45,7 +45,7 @@ pub async fn push(stage: &mut Stage) -> Result<()> {
     env.history.record(Event::PushSet { filter });
     let (publishers, pace) = (broker.clients("publisher", 3, |_| clean()).await?, env.pace(3));
     stage.publishers(publishers, |number| Publishing::new(pace, move |_, _| format!("push/{number}")));
-    Ok(())
+    stage.audit(&broker).await
 }
 
 pub async fn ingest(stage: &mut Stage) -> Result<()> {
@@ -53,7 +53,7 @@ pub async fn ingest(stage: &mut Stage) -> Result<()> {
     let env = &stage.env;
     let create = async |host: &Host, request_id, name: &str| {
         let (url, is_copied) = (format!("s3://{BUCKET}/{name}"), name != UNCOPIED);
-        let (namespace, broker, name) = (env.namespace.clone(), broker.name.clone(), name.to_owned());
+        let (namespace, broker, name) = (env.namespace.clone(), broker.api_name.clone(), name.to_owned());
         let request = ChangeIngestRequest {
             ingest: Some(IngestRequest { namespace, broker, name, request_id, ..Default::default() }),
             destination: Some(Destination {

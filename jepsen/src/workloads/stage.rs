@@ -29,6 +29,8 @@ use crate::servers::Servers;
 const CREDENTIALS_PER_CALL: usize = 100;
 /// The most subscribers that connect at the same time.
 const CONNECTING: usize = 256;
+/// The broker that the workloads share with `--one-broker`.
+const COMMON_BROKER: &str = "common";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
@@ -56,6 +58,9 @@ pub struct Env {
     pub sessions: usize,
     pub time: Duration,
     pub home: Option<Home>,
+    pub has_one_broker: bool,
+    /// Whether the nodes begin with the last release.
+    pub has_old_nodes: bool,
     pub phase: watch::Sender<Phase>,
     /// How many subscribers should be connected now, and are not.
     pub missing: Cell<usize>,
@@ -74,6 +79,8 @@ impl Env {
             rate: 1,
             sessions: 0,
             home: None,
+            has_one_broker: false,
+            has_old_nodes: false,
             time: Duration::ZERO,
             phase: watch::Sender::new(Phase::Setup),
             missing: Cell::new(0),
@@ -184,8 +191,19 @@ impl Stage {
         Ok(())
     }
 
-    /// Creates a broker whose queues hold all that a run publishes.
+    /// The broker for a workload that can share one.
     pub async fn broker(&mut self, name: &str) -> Result<Broker> {
+        if !self.env.has_one_broker {
+            return self.own_broker(name).await;
+        }
+        if !self.brokers.iter().any(|it| it == COMMON_BROKER) {
+            self.own_broker(COMMON_BROKER).await?;
+        }
+        Ok(Broker { env: self.env.clone(), name: name.to_owned(), api_name: COMMON_BROKER.to_owned() })
+    }
+
+    /// Creates a broker whose queues hold all that a run publishes.
+    pub async fn own_broker(&mut self, name: &str) -> Result<Broker> {
         self.broker_with(name, |_| {}).await
     }
 
@@ -212,7 +230,7 @@ impl Stage {
         };
         env.administer("create a broker", create).await?;
         self.brokers.push(name.to_owned());
-        Ok(Broker { env: env.clone(), name: name.to_owned() })
+        Ok(Broker { env: env.clone(), name: name.to_owned(), api_name: name.to_owned() })
     }
 
     /// Deletes the brokers and the namespace.
@@ -242,10 +260,13 @@ impl Stage {
     }
 }
 
-/// The broker of a workload. Its topics and client IDs begin with its name.
+/// The broker of a workload.
 pub struct Broker {
     env: Rc<Env>,
+    /// The workload's topics and client IDs begin with this.
     pub name: String,
+    /// The broker's name in the cluster. Other workloads may use that broker too.
+    pub api_name: String,
 }
 
 impl Broker {
@@ -254,7 +275,7 @@ impl Broker {
         let issue = async |host: &Host, request_id| {
             let request = IssueRequest {
                 namespace: self.env.namespace.clone(),
-                broker: self.name.clone(),
+                broker: self.api_name.clone(),
                 client_ids: vec!["fleet".to_owned()],
                 r#type: "PASSWORD".to_owned(),
                 any_client_id: true,
@@ -274,7 +295,7 @@ impl Broker {
             self.env.administer("issue credentials", async move |host: &Host, request_id| {
                 let request = IssueRequest {
                     namespace: self.env.namespace.clone(),
-                    broker: self.name.clone(),
+                    broker: self.api_name.clone(),
                     client_ids: <[String]>::to_vec(ids),
                     publish: vec!["#".to_owned()],
                     subscribe: vec!["#".to_owned(), "$events/#".to_owned()],

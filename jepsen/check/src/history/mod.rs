@@ -1,6 +1,7 @@
 //! What clients, administrators and the nemesis did and saw, in order.
 
 pub mod hubs;
+pub mod jobs;
 pub mod overload;
 
 use serde::{Deserialize, Serialize};
@@ -88,6 +89,16 @@ pub enum Event {
         filter: String,
         code: u8,
     },
+    /// The client is about to send UNSUBSCRIBE.
+    Unsubscribe {
+        conn: Conn,
+        filter: String,
+    },
+    /// An UNSUBACK without an error code.
+    Unsuback {
+        conn: Conn,
+        filter: String,
+    },
     /// A client is about to send a message, for the first time or again.
     Publish {
         conn: Conn,
@@ -95,6 +106,11 @@ pub enum Event {
         topic: String,
         qos: u8,
         retain: bool,
+    },
+    /// That PUBLISH has a Message Expiry Interval.
+    Expires {
+        message: Message,
+        seconds: u32,
     },
     /// A PUBACK or PUBREC.
     Puback {
@@ -112,6 +128,23 @@ pub enum Event {
         dup: bool,
         retained: bool,
         hooked: bool,
+    },
+    /// That message came with this Message Expiry Interval.
+    ExpiryLeft {
+        conn: Conn,
+        message: Message,
+        seconds: u32,
+    },
+    /// A consumer of the workload `jobs` is about to send PUBACK.
+    JobAnswered {
+        conn: Conn,
+        message: Message,
+        code: u8,
+    },
+    /// What the queues of that workload hold after [`Event::Drained`].
+    JobsLeft {
+        waiting: Vec<Message>,
+        dead_letters: Vec<Message>,
     },
     /// A subscriber got a client event. The keep-alive tells the connections of one client apart.
     ClientEvent {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::Finding;
-use crate::facts::{Connection, Facts, Published, Subscribers, Subscription, shared_filter};
+use crate::facts::{Connection, Facts, Published, Subscribers, Subscription, matches, shared_filter};
 use crate::history::{End, Event, Message, SECOND, Time};
 
 /// A message that is published so soon after a SUBACK tests P8, and a later one P4.
@@ -76,8 +76,36 @@ fn outlived(
     newer.map(|receipt| receipt.position).or(facts.drained.filter(|drained| connection.is_open_at(*drained)))
 }
 
-/// A client that keeps its session is owed every message since its first SUBACK. Clients never end such a session.
+/// Whether the message may have reached the cluster while the client did not have the subscription.
+fn had_unsubscribed(facts: &Facts<'_>, subscription: &Subscription<'_>, sent: usize, acknowledged: usize) -> bool {
+    let mut all = facts.unsubscriptions.get(facts.client(subscription.conn)).into_iter().flatten();
+    all.any(|it| it.filter == subscription.filter && it.asked < acknowledged && it.renewed.is_none_or(|at| sent < at))
+}
+
+/// After UNSUBACK, a client gets no new message for that filter. Clients that unsubscribe have no other filter.
+fn nothing_after_unsuback(facts: &Facts<'_>, finding: &mut Finding) {
+    // An earlier copy of a message that was sent again may reach the cluster at any time.
+    for (id, message, acknowledged) in facts.acknowledged().filter(|(_, it, _)| !it.was_sent_again()) {
+        for receipt in message.live() {
+            let client = facts.client(receipt.conn);
+            for gap in facts.unsubscriptions.get(client).into_iter().flatten() {
+                if let Some(confirmed) = gap.confirmed
+                    && matches(gap.filter, message.topic)
+                    && confirmed < message.sent
+                    && gap.renewal_asked.is_none_or(|asked| acknowledged < asked)
+                {
+                    let text = format!("{client} got message {id}, which was published after it had unsubscribed");
+                    finding.broken("unsubscribed", [confirmed, message.sent, acknowledged, receipt.position], text);
+                }
+            }
+        }
+    }
+}
+
+/// A client that keeps its session is owed every message since its first SUBACK, except while it has unsubscribed. Clients
+/// never end such a session.
 pub fn queued(facts: &Facts<'_>, finding: &mut Finding) {
+    nothing_after_unsuback(facts, finding);
     let clients = facts.by_client();
     let mut first: BTreeMap<(&str, &str), Subscription<'_>> = BTreeMap::new();
     // For each client, the times in which it lost a session: from its last SUBACK until the next one.
@@ -104,8 +132,11 @@ pub fn queued(facts: &Facts<'_>, finding: &mut Finding) {
         }
     }
     let subscribers: Subscribers<'_> = first.into_values().collect();
-    for (id, message, acknowledged) in facts.acknowledged() {
+    for (id, message, acknowledged) in facts.unexpired() {
         for subscription in subscribers.of(message) {
+            if had_unsubscribed(facts, subscription, message.sent, acknowledged) {
+                continue;
+            }
             let client = facts.client(subscription.conn);
             let is_back = |drained: &usize| clients[client].iter().any(|(_, it)| it.is_open_at(*drained));
             if message.live().any(|receipt| facts.client(receipt.conn) == client) {

@@ -5,7 +5,9 @@ mod availability;
 mod backup;
 mod delivery;
 mod events;
+mod expiry;
 mod hubs;
+mod jobs;
 mod nodes;
 mod order;
 mod overload;
@@ -50,7 +52,9 @@ pub enum Promise {
     P14,
     P15,
     P16,
+    P17,
     Shared,
+    Expiry,
     Push,
     Ingest,
     Backup,
@@ -61,7 +65,7 @@ pub enum Promise {
 
 type Checker = fn(&Facts<'_>, &mut Finding);
 
-const PROMISES: [(Promise, &str, Checker); 23] = [
+const PROMISES: [(Promise, &str, Checker); 25] = [
     (Promise::P1, "changes by administrators last", admin::changes_last),
     (Promise::P2, "what is revoked is revoked everywhere", admin::revocations),
     (Promise::P3, "one connection for each client ID", takeover::check),
@@ -78,7 +82,9 @@ const PROMISES: [(Promise, &str, Checker); 23] = [
     (Promise::P14, "each connection has two events", events::check),
     (Promise::P15, "a hub keeps what it accepts", hubs::check),
     (Promise::P16, "overload slows a cluster down, and never brings it down", overload::check),
+    (Promise::P17, "a job stays until it is done, and a failing one stops no other", jobs::check),
     (Promise::Shared, "one member of a shared group gets each message", shared::check),
+    (Promise::Expiry, "a message expires on time", expiry::check),
     (Promise::Push, "a push subscription delivers each message, in order", servers::push),
     (Promise::Ingest, "an accepted record is stored once", servers::ingest),
     (Promise::Backup, "a restored cluster has what the old one had", backup::check),

@@ -16,7 +16,8 @@ fn ended_with_both_hit(facts: &Facts<'_>, publisher: &Connection<'_>, receipt: &
 }
 
 pub fn check(facts: &Facts<'_>, finding: &mut Finding) {
-    let shares = |it: &&Connection<'_>| it.subscriptions.iter().any(|it| shared_filter(it.filter).is_some());
+    let is_shared = |filter: &str| shared_filter(filter).is_some() || filter.starts_with("$queue/");
+    let shares = |it: &&Connection<'_>| it.subscriptions.iter().any(|it| is_shared(it.filter));
     let members: BTreeSet<&str> = facts.connections.values().filter(shares).map(|it| it.client).collect();
     // Messages are numbered in the order of sending. Going backwards, keep the earliest arrival of a later message.
     let mut earliest: BTreeMap<_, Receipt> = BTreeMap::new();

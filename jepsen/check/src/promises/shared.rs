@@ -29,7 +29,7 @@ pub fn check(facts: &Facts<'_>, finding: &mut Finding) {
         }
     }
     for ((name, filter), group) in groups {
-        for (id, message, acknowledged) in facts.acknowledged().filter(|(_, it, _)| matches(filter, it.topic)) {
+        for (id, message, acknowledged) in facts.unexpired().filter(|(_, it, _)| matches(filter, it.topic)) {
             let got: Vec<&Receipt> =
                 message.live().filter(|it| group.members.contains(facts.client(it.conn))).collect();
             finding.checked += 1;

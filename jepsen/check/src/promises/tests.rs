@@ -324,6 +324,105 @@ fn a_group_may_get_a_message_twice_if_a_node_fails() {
 }
 
 #[test]
+fn a_session_gets_what_came_before_it_unsubscribed_and_nothing_later() {
+    let mut s = Script::new();
+    let (conn, publisher) = (s.resume("c", false), s.connect("p", 1));
+    let filter = || "t".to_owned();
+    let before = s.subscribe(conn, "t").publish(publisher, "t", 1, false);
+    let meanwhile = s.add(Event::Unsubscribe { conn, filter: filter() }).publish(publisher, "t", 1, false);
+    let after = s.add(Event::Unsuback { conn, filter: filter() }).publish(publisher, "t", 1, false);
+    let racing = s.add(Event::Subscribe { conn, filter: filter() }).publish(publisher, "t", 1, false);
+    assert_eq!(s.subscribe(conn, "t").found(P5), ["lost"]);
+    assert_eq!(s.receive(conn, before, "t", 1).found(P5), NOTHING);
+    assert_eq!(after!(s, P5, s.receive(conn, meanwhile, "t", 1).receive(conn, racing, "t", 1)), NOTHING);
+    assert_eq!(after!(s, P5, s.receive(conn, after, "t", 1)), ["unsubscribed"]);
+    assert_eq!(after!(s, P5, s.publish(publisher, "t", 1, false)), ["lost"]);
+}
+
+#[test]
+fn a_message_is_owed_until_it_expires() {
+    for (promise, filter, topic) in [(P5, "t", "t"), (Shared, "$share/g/t", "t"), (P17, "x", "jobs/plain/good/1")] {
+        let mut s = Script::new();
+        let conn = s.resume("c", false);
+        let message = s.subscribe(conn, filter).publish(conn, topic, 1, false);
+        assert_eq!(s.add(Event::Expires { message, seconds: 60 }).wait(50).found(promise), ["lost"]);
+        assert_eq!(s.wait(10).found(promise), NOTHING);
+    }
+}
+
+#[test]
+fn a_message_expires_neither_early_nor_late() {
+    let mut s = Script::new();
+    let conn = s.connect("c", 1);
+    let message = s.publish(conn, "t", 1, false);
+    s.add(Event::Expires { message, seconds: 60 }).wait(20);
+    let left = |seconds| Event::ExpiryLeft { conn, message, seconds };
+    assert_eq!(after!(s, Expiry, s.add(left(39))), NOTHING);
+    assert_eq!(after!(s, Expiry, s.add(left(30))), ["early"]);
+
+    let late = s.wait(50).connect("d", 1);
+    assert_eq!(after!(s, Expiry, s.receive(conn, message, "t", 1)), NOTHING, "it may have waited in the socket");
+    assert_eq!(after!(s, Expiry, s.receive(late, message, "t", 1)), ["late"]);
+    let topic = "t".to_owned();
+    let again = Event::Receive { conn: late, message, topic, qos: 1, dup: true, retained: false, hooked: false };
+    assert_eq!(after!(s, Expiry, s.add(again)), NOTHING, "its delivery had begun");
+}
+
+fn jobs_left(waiting: &[u64], dead_letters: &[u64]) -> Event {
+    Event::JobsLeft { waiting: waiting.to_vec(), dead_letters: dead_letters.to_vec() }
+}
+
+#[test]
+fn a_good_job_is_done_and_no_dead_letter() {
+    let mut s = Script::new();
+    let conn = s.connect("c", 1);
+    let message = s.publish(conn, "jobs/strict/good/1", 1, false);
+    assert_eq!(s.receive(conn, message, "jobs/strict/good/1", 1).found(P17), ["lost"], "getting it is not doing it");
+    assert_eq!(after!(s, P17, s.add(jobs_left(&[message], &[]))), ["stuck"]);
+    assert_eq!(after!(s, P17, s.add(jobs_left(&[], &[message]))), ["condemned"]);
+    assert_eq!(s.add(Event::JobAnswered { conn, message, code: 0 }).found(P17), NOTHING);
+    assert_eq!(after!(s, P17, s.add(jobs_left(&[], &[message]))), ["condemned"]);
+}
+
+#[test]
+fn only_a_fault_holds_a_good_job_up() {
+    let mut s = Script::new();
+    let conn = s.connect("c", 1);
+    let message = s.publish(conn, "jobs/plain/good/1", 1, false);
+    let done = Event::JobAnswered { conn, message, code: 0 };
+    assert_eq!(after!(s, P17, s.wait(61).add(done.clone())), ["held-up"]);
+    let fault = s.fault("kill-one", &[2], Effect::Down);
+    s.wait(30).add(Event::Healed { fault });
+    assert_eq!(after!(s, P17, s.wait(59).add(done.clone())), NOTHING);
+    assert_eq!(after!(s, P17, s.wait(61).add(done)), ["held-up"]);
+}
+
+#[test]
+fn a_bad_job_waits_or_is_a_dead_letter() {
+    for topic in ["jobs/plain/crash/1", "jobs/strict/crash/1", "jobs/strict/error/1", "jobs/strict/silent/1"] {
+        let mut s = Script::new();
+        let conn = s.connect("c", 1);
+        let message = s.publish(conn, topic, 1, false);
+        if topic.contains("error") {
+            s.add(Event::JobAnswered { conn, message, code: 0x80 });
+        }
+        assert_eq!(after!(s, P17, s.add(jobs_left(&[], &[]))), ["vanished"]);
+        assert_eq!(after!(s, P17, s.add(jobs_left(&[message], &[]))), NOTHING);
+        let condemned = if topic.contains("plain") { &["condemned"][..] } else { &[] };
+        assert_eq!(after!(s, P17, s.add(jobs_left(&[], &[message]))), condemned);
+    }
+}
+
+#[test]
+fn by_default_an_error_code_finishes_a_job() {
+    let mut s = Script::new();
+    let conn = s.connect("c", 1);
+    let message = s.publish(conn, "jobs/plain/error/1", 1, false);
+    assert_eq!(s.found(P17), ["lost"]);
+    assert_eq!(s.add(Event::JobAnswered { conn, message, code: 0x80 }).add(jobs_left(&[], &[])).found(P17), NOTHING);
+}
+
+#[test]
 fn a_push_subscription_delivers_in_order() {
     let mut s = Script::new();
     s.add(Event::PushSet { filter: "t".into() });

@@ -110,7 +110,15 @@ impl Socket {
             }
             Permission::Send => (
                 json!({"type": "sendToGroup", "group": topic, "ackId": id, "data": 0}),
-                Packet::Publish(Publish { id, topic, payload: "0".into(), qos: 1, retain: false, dup: false }),
+                Packet::Publish(Publish {
+                    id,
+                    topic,
+                    payload: "0".into(),
+                    qos: 1,
+                    retain: false,
+                    dup: false,
+                    expiry: None,
+                }),
             ),
         };
         self.send(json, packet).await;
