@@ -4,6 +4,8 @@ mod backlog;
 mod members;
 mod queue;
 mod replays;
+#[cfg(test)]
+mod tests;
 mod unsettled;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -77,6 +79,11 @@ impl Dispatchers {
         !self.due.is_empty() || self.replays.are_due()
     }
 
+    /// Whether this consumer takes jobs over this link.
+    pub fn has_member(&self, member: MemberKey) -> bool {
+        self.by_member.contains_key(&member)
+    }
+
     pub fn has_members(&self, share: &ClaimKey) -> bool {
         self.by_share.get(share).is_some_and(Dispatcher::has_members)
     }
@@ -145,11 +152,14 @@ impl Dispatchers {
         Some(self.watched(share))
     }
 
-    /// The jobs of the link's consumers go to others. That is no fault of these jobs, so it is not counted against them.
+    /// The jobs of the link's consumers go to others, unless their node links again at once. That does not count as a failure.
     pub fn end_link(&mut self, link: LinkId) {
         let members = self.by_member.keys().copied().chain(self.replays.members());
         for member in Vec::from_iter(members.filter(|(of, _)| *of == link)) {
-            self.on_order(member, ConsumerOrder::Close { touched: u64::MAX });
+            self.replays.close(member);
+            if let Some(share) = self.by_member.remove(&member) {
+                self.watched(share).unlink(member);
+            }
         }
     }
 

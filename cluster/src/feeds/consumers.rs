@@ -16,8 +16,9 @@ const JOBS_PER_ORDER: usize = 2048;
 #[derive(Debug, Default)]
 pub(super) struct Consumers {
     all: BTreeMap<Consumer, Consuming>,
-    /// Whether a leader has sent [`JobTerms`]. Until then, it may be of a release that lacks the later orders.
-    has_seen_terms: bool,
+    /// Whether all nodes know the orders of level 14. Until then, those of the current link wait in `deferred`.
+    has_new_orders: bool,
+    deferred: Vec<(Consumer, ConsumerOrder)>,
 }
 
 #[derive(Debug)]
@@ -67,26 +68,26 @@ impl Consumers {
             ConsumerOrder::Return { jobs, credit } => {
                 known.credit.give(*credit);
                 jobs.iter().for_each(|(job, _)| _ = known.held.remove(job));
-                if !self.has_seen_terms {
-                    // Such a leader takes the jobs back only when the consumer closes.
-                    return Some(ConsumerOrder::Finish { finished: Vec::new(), credit: *credit });
-                }
             }
-            ConsumerOrder::Leave => {
-                known.state = State::Leaving;
-                if !self.has_seen_terms {
-                    let mut credit = JobCredit::default();
-                    credit.take(std::mem::take(&mut known.credit));
-                    return Some(ConsumerOrder::Finish { finished: Vec::new(), credit });
-                }
-            }
+            ConsumerOrder::Leave => known.state = State::Leaving,
             ConsumerOrder::Close { .. } => {
                 known.state = State::Closed;
                 known.held.clear();
                 self.forget_if_over(consumer);
+                self.deferred.retain(|(of, _)| *of != consumer);
             }
         }
+        if !self.has_new_orders && matches!(order, ConsumerOrder::Return { .. } | ConsumerOrder::Leave) {
+            self.deferred.push((consumer, order));
+            return None;
+        }
         Some(order)
+    }
+
+    /// The cluster has reached level 14. Returns the orders that have waited for that.
+    pub fn enable_new_orders(&mut self) -> Vec<(Consumer, ConsumerOrder)> {
+        self.has_new_orders = true;
+        std::mem::take(&mut self.deferred)
     }
 
     fn forget_if_over(&mut self, consumer: Consumer) {
@@ -99,7 +100,7 @@ impl Consumers {
     pub fn on_jobs(&mut self, jobs: impl Iterator<Item = (Consumer, Job)>) -> BTreeMap<WorkerId, Vec<(Consumer, Job)>> {
         let mut by_worker = BTreeMap::<_, Vec<_>>::new();
         for (consumer, job) in jobs {
-            self.has_seen_terms |= job.terms.is_some();
+            self.has_new_orders |= job.terms.is_some();
             let Some(known) = self.all.get_mut(&consumer).filter(|known| known.state != State::Closed) else {
                 continue;
             };
@@ -128,9 +129,10 @@ impl Consumers {
     /// The first requests of a new link.
     pub fn begin_link(&mut self) -> Vec<Request> {
         let mut requests = Vec::new();
+        self.deferred.clear();
         for (consumer, known) in &mut self.all {
-            requests.extend(known.introduce(self.has_seen_terms).into_iter().map(|it| Request::Consume(*consumer, it)));
-            if !self.has_seen_terms {
+            requests.extend(known.introduce(self.has_new_orders).into_iter().map(|it| Request::Consume(*consumer, it)));
+            if !self.has_new_orders {
                 known.finished.clear();
             }
         }
@@ -140,9 +142,9 @@ impl Consumers {
 }
 
 impl Consuming {
-    fn introduce(&self, has_seen_terms: bool) -> Vec<ConsumerOrder> {
+    fn introduce(&self, has_new_orders: bool) -> Vec<ConsumerOrder> {
         let mut terms = self.terms.clone();
-        if self.state != State::Open {
+        if self.state == State::Closed {
             // It must not replace a later consumer of its session.
             terms.session = None;
         }
@@ -159,7 +161,7 @@ impl Consuming {
         }
         match self.state {
             State::Open => orders.push(ConsumerOrder::Finish { finished: Vec::new(), credit: self.credit }),
-            State::Leaving => orders.extend(has_seen_terms.then_some(ConsumerOrder::Leave)),
+            State::Leaving => orders.extend(has_new_orders.then_some(ConsumerOrder::Leave)),
             State::Closed => orders.push(ConsumerOrder::Close { touched: u64::MAX }),
         }
         orders

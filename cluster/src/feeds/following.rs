@@ -119,6 +119,13 @@ impl Following {
         }
     }
 
+    /// See [`Consumers::enable_new_orders`].
+    pub(super) fn enable_new_orders(&mut self) {
+        for (consumer, order) in self.consumers.enable_new_orders() {
+            self.request(Request::Consume(consumer, order));
+        }
+    }
+
     pub(super) fn set_disk_fill(&mut self, fill: Disks) {
         if std::mem::replace(&mut self.disk, fill) != fill {
             self.request(fill.request());

@@ -8,6 +8,7 @@ use futures_util::stream::{self, BoxStream, StreamExt};
 use parking_lot::Mutex;
 use rookery_base::backoff::Backoff;
 use rookery_base::ids::{GroupId, NodeId, Nonce, WorkerId};
+use rookery_base::level::Level;
 use rookery_shard::worker_api::{ClusterEvent, Consumer, ConsumerOrder, FeedEvent, FeedOrder, Job, Reader, Receipt};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
@@ -61,6 +62,13 @@ impl Link {
 
     pub(super) fn consume(&self, worker: WorkerId, consumer: Consumer, order: ConsumerOrder) {
         self.change(|following| following.consume(worker, consumer, order));
+    }
+
+    /// Call it when the metadata has changed.
+    pub(super) fn follow_level(&self) {
+        if self.config.meta.level() >= Level::WORK_QUEUES {
+            self.change(Following::enable_new_orders);
+        }
     }
 
     pub(super) fn set_disk_fill(&self, fill: Disks) {

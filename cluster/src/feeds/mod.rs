@@ -179,6 +179,7 @@ impl Feeds {
         loop {
             let seen = config.meta.applied();
             links.values().for_each(|link| link.update_barrier());
+            links.values().for_each(|link| link.follow_level());
             config.press(pressure, |it| it.on_limits(|broker| config.host.limits(broker)));
             config.meta.changed(seen).await;
         }

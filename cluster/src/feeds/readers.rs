@@ -6,7 +6,7 @@ use std::ops::Range;
 use imbl::ordmap::DiffItem;
 use rookery_base::ids::{Epoch, Incarnation, QueueId};
 use rookery_shard::dispatch::{Dispatchers, LinkId};
-use rookery_shard::worker_api::{Consumer, FeedOrder, Job, Reader, Stretch};
+use rookery_shard::worker_api::{Consumer, ConsumerOrder, FeedOrder, Job, Reader, Stretch};
 use rookery_shard::{FilterChange, QueueSize, QueueUsage, QueuedFilters};
 use rookery_storage::messages::{Amount, Key, Positions};
 
@@ -178,7 +178,13 @@ impl Readers {
         let Some(follower) = self.links.get_mut(&link) else { return };
         match request {
             Request::Feed(reader, order) => self.on_order(link, reader, order),
-            Request::Consume(consumer, order) => self.dispatchers.on_order((link, consumer), order),
+            Request::Consume(consumer, order) => {
+                let node = follower.node;
+                if matches!(order, ConsumerOrder::Open { .. }) {
+                    self.end_other_link((link, node), consumer);
+                }
+                self.dispatchers.on_order((link, consumer), order);
+            }
             Request::Disk(replicas) => {
                 follower.disk = Disks { replicas, others: DiskFill::Room };
                 self.wake_all();
@@ -199,6 +205,15 @@ impl Readers {
                     wake(&mut self.woken, *link);
                 }
             }
+        }
+    }
+
+    /// Either of a node's two links may be stale. Ends the one that has had this consumer; if it was in use, the node links again.
+    fn end_other_link(&mut self, (link, node): (LinkId, Incarnation), consumer: Consumer) {
+        let mut others = self.links.iter().filter(|(id, other)| **id != link && other.node == node).map(|(id, _)| *id);
+        if let Some(other) = others.find(|other| self.dispatchers.has_member((*other, consumer))) {
+            self.end_link(other);
+            wake(&mut self.woken, other);
         }
     }
 

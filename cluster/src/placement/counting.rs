@@ -62,18 +62,28 @@ pub async fn keep_counting(cell: CellId, own: Incarnation, metadata: Metadata, f
             continue;
         };
         if is_safe(change, &view, cell, &forward.with_all_retained()) {
-            propose(&leases, view.leases(cell).level(), change).await;
+            raise_level(&leases, &view, cell).await;
+            propose(&leases, change).await;
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }
 }
 
-async fn propose(leases: &Metadata, level: Level, change: Change) {
-    // The lease group of a home stays at the first level until it needs a later one.
-    if level < Level::RETAINED_WITHOUT_DEAD {
-        let raised = leases.propose(CommandBody::RaiseLevel { to: Level::RETAINED_WITHOUT_DEAD }).await;
-        debug!(?raised, "raising the level of a home");
+/// The lease group of a home stays at the first level until it needs a later one.
+async fn raise_level(leases: &Metadata, view: &State, cell: CellId) {
+    if view.leases(cell).level() >= Level::RETAINED_WITHOUT_DEAD {
+        return;
     }
+    // That group keeps removed nodes, whose last release would hold its level down.
+    for node in view.leases(cell).nodes().map(|node| node.id).filter(|node| view.was_removed(*node)) {
+        let removed = leases.propose(CommandBody::RemoveNode { node }).await;
+        debug!(?removed, "removing a former node from a home");
+    }
+    let raised = leases.propose(CommandBody::RaiseLevel { to: Level::RETAINED_WITHOUT_DEAD }).await;
+    debug!(?raised, "raising the level of a home");
+}
+
+async fn propose(leases: &Metadata, change: Change) {
     let (command, peer, counts) = match change {
         Change::StopCounting(it) => (Maintenance::StopCounting(it), it.node, "no longer counts"),
         Change::CountAgain(it) => (Maintenance::CountAgain(it), it.node, "counts again"),

@@ -17,8 +17,8 @@ use rookery_broker::mqtt::session::CLAIM;
 use rookery_edge::local::Refused;
 use rookery_shard::worker_api::Subscription;
 use rookery_shard::{
-    Command, Edit, Keeper, Note, NoteAction, NoteCommand, NoteId, NoteOutcome, Outcome, Refusal, ShardLimits,
-    Subscribing, footprint,
+    Command, Edit, Keeper, Note, NoteAction, NoteCommand, NoteId, NoteOutcome, Outcome, Refusal, SessionChange,
+    ShardLimits, Subscribing, footprint,
 };
 use tokio::time::{sleep, timeout};
 
@@ -52,8 +52,15 @@ pub(super) fn unavailable() -> Refused {
 /// Whether the hub's share of `limits.session_mib` has room for `action`. Otherwise the shard lets no note grow.
 fn has_memory(budgets: &Budgets, broker: BrokerId, action: &NoteAction) -> bool {
     let bytes = action.written_bytes();
-    // The worker has checked a new session already, and an existing one must be able to resume.
-    let is_admitted = matches!(action, NoteAction::Open { id: NoteId::Session(_), .. }) && bytes <= SMALL_NOTE_BYTES;
+    let is_admitted = match action {
+        // The worker has checked a new session already, and an existing one must be able to resume.
+        NoteAction::Open { id, .. } => matches!(id, NoteId::Session(_)) && bytes <= SMALL_NOTE_BYTES,
+        NoteAction::Change(_, SessionChange::Subscribe(_)) => false,
+        // A revoked permission is a small field.
+        NoteAction::Change(_, SessionChange::Edit(_)) => bytes <= SMALL_NOTE_BYTES,
+        // The others end something, or record what a connection has done.
+        _ => true,
+    };
     is_admitted || budgets.has_room_to_store(broker, None, footprint::of_note(bytes))
 }
 
@@ -202,7 +209,6 @@ impl Drop for OwnNote {
 #[cfg(test)]
 mod tests {
     use rookery_base::quota::Holder;
-    use rookery_shard::SessionChange;
     use rookery_shard::footprint::Stored;
 
     use super::*;
@@ -211,11 +217,15 @@ mod tests {
     fn notes_grow_only_within_the_hubs_share_of_the_memory_for_sessions() {
         let budgets = Budgets::shared_by(Arc::new(|broker| Holder::NODE.broker(broker)), 0, 0, 16 << 20);
         let fits = |hub, sessions| {
-            let edit = SessionChange::Edit(vec![Edit::Set("f".to_owned(), vec![0; 1000].into())]);
+            let edit = SessionChange::Edit(vec![Edit::Set("f".to_owned(), vec![0; 2000].into())]);
             has_memory(&budgets, BrokerId(hub), &NoteAction::Change(vec![SessionId(1); sessions], edit))
         };
         assert_eq!([fits(1, 1), fits(1, 10_000)], [true, false]);
         budgets.book_stored(BrokerId(1), Stored::default(), Stored { bytes: 15 << 20, largest: None });
         assert_eq!([fits(1, 1), fits(2, 1)], [false, true]);
+        let revocation = SessionChange::Edit(vec![Edit::Set("f".to_owned(), vec![0].into())]);
+        for change in [revocation, SessionChange::Unsubscribe(None)] {
+            assert!(has_memory(&budgets, BrokerId(1), &NoteAction::Change(vec![SessionId(1)], change)));
+        }
     }
 }

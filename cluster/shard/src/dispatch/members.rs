@@ -77,6 +77,15 @@ impl Members {
         self.all.len()
     }
 
+    pub fn has(&self, key: MemberKey) -> bool {
+        self.all.contains_key(&key)
+    }
+
+    /// The positions of the jobs that a member has.
+    pub fn positions_of(&self, key: MemberKey) -> impl Iterator<Item = u64> {
+        self.all.get(&key).into_iter().flat_map(|member| member.jobs.keys().copied())
+    }
+
     pub fn get_mut(&mut self, key: MemberKey) -> Option<&mut Member> {
         self.all.get_mut(&key)
     }

@@ -11,7 +11,7 @@ mod turn;
 use std::collections::{BTreeMap, BTreeSet};
 
 use rookery_base::clock::UnixMillis;
-use rookery_base::ids::QueueId;
+use rookery_base::ids::{QueueId, SessionName};
 
 use super::MemberKey;
 use super::backlog::{Backlog, Known, Wait};
@@ -22,6 +22,9 @@ use crate::{Assignment, FailedJobs, Failure, Queue, Settlement, SharedQueue};
 
 /// How long an exhausted job waits if the dead letters have no room, in milliseconds.
 const DEAD_LETTERS_FULL: u64 = 10_000;
+
+/// How long the jobs of a broken link wait for their node to link again, in milliseconds.
+const RELINK_WITHIN: u64 = 2000;
 
 /// A shared queue, as the shard has it now.
 #[derive(Clone, Copy)]
@@ -43,6 +46,11 @@ pub(super) struct Dispatcher {
     backlog: Backlog,
     /// Those in the backlog that have come back since the last update, which knows the time.
     given_back: Vec<(u64, Failure)>,
+    /// Those in the backlog whose links have ended since then.
+    unlinked: Vec<u64>,
+    /// The sessions whose members have left, each with the number after which its assignments are untouched. Those that
+    /// are being committed get their numbers only afterwards.
+    departed: Vec<(SessionName, u64)>,
     /// The jobs that are assigned, or on their way to an assignment or to the dead letters.
     moving: BTreeMap<u64, Known>,
     /// The leader has read the jobs before this position.
@@ -166,6 +174,7 @@ impl Dispatcher {
             return;
         };
         if failure == Failure::Declined {
+            known.declined_by.retain(|member| self.members.has(*member));
             known.declined_by.push(key);
         }
         self.backlog.insert(job.position, known, Wait::Blocked);
@@ -183,15 +192,24 @@ impl Dispatcher {
             }
             self.set_aside(position, known);
         }
+        for position in std::mem::take(&mut self.unlinked) {
+            let Some(mut known) = self.backlog.remove(position) else { continue };
+            known.attempts.retry_at = UnixMillis(self.now.0 + RELINK_WITHIN);
+            self.set_aside(position, known);
+        }
     }
 
     /// A member cannot get a job that is assigned to it. Others get it once the shard has committed that.
     fn withdraw(&mut self, key: MemberKey, position: u64) {
         let Some((committed, member)) = self.committed.as_ref().zip(self.members.get_mut(key)) else { return };
-        let mut own = member.assignments(&committed.assigned, member.own_after.unwrap_or(u64::MAX));
-        if let Some((number, _)) = own.find(|(_, assignment)| assignment.position == position) {
+        let after = member.own_after.unwrap_or(u64::MAX);
+        let found = member.assignments(&committed.assigned, after).find(|(_, it)| it.position == position);
+        if let Some((number, _)) = found {
             self.unsettled.withdrawn.push(number);
-            self.moving.entry(position).and_modify(|known| known.declined_by.push(key));
+            if let Some(known) = self.moving.get_mut(&position) {
+                known.declined_by.retain(|member| self.members.has(*member));
+                known.declined_by.push(key);
+            }
         }
     }
 
@@ -207,16 +225,32 @@ impl Dispatcher {
     pub fn close(&mut self, key: MemberKey, touched: u64) {
         let Some((member, jobs)) = self.members.remove(key) else { return };
         self.unsettled.assigning.retain(|assigning| assigning.member != key);
-        if let Some((committed, own_after)) = self.committed.as_ref().zip(member.own_after) {
+        if let Some((session, own_after)) = member.session().zip(member.own_after) {
             // A session that has unsubscribed would never come for those of its earlier connections.
-            let after = if member.is_leaving { touched } else { touched.max(own_after) };
-            let untouched = member.assignments(&committed.assigned, after);
-            self.unsettled.withdrawn.extend(untouched.map(|(number, _)| number));
+            self.departed.push((session, if member.is_leaving { touched } else { touched.max(own_after) }));
         }
         for (position, known) in jobs {
             self.backlog.insert(position, known, Wait::Blocked);
         }
         self.are_waits_stale = true;
+    }
+
+    /// Removes a member whose link has ended. It may still be working on its jobs.
+    pub fn unlink(&mut self, key: MemberKey) {
+        self.unlinked.extend(self.members.positions_of(key));
+        self.close(key, u64::MAX);
+    }
+
+    /// Withdraws the assignments that members have left untouched, unless their sessions are back.
+    fn withdraw_untouched(&mut self, shared: &SharedQueue) {
+        self.departed.retain(|(session, _)| self.members.iter().all(|(_, member)| member.session() != Some(*session)));
+        if self.proposed.is_some() {
+            return;
+        }
+        for (session, after) in std::mem::take(&mut self.departed) {
+            let untouched = shared.assigned.iter().filter(|(number, it)| **number > after && it.to == session);
+            self.unsettled.withdrawn.extend(untouched.map(|(number, _)| *number));
+        }
     }
 
     /// What a job that no member has must wait for.
@@ -288,12 +322,13 @@ impl Dispatcher {
         }
         self.are_waits_stale |= self.committed.as_ref().is_none_or(|known| known.max_deliveries != max_deliveries);
         self.id = Some(shared.id);
-        self.committed = Some(Committed {
-            is_served: queue.is_served(),
-            assigned: shared.assigned.clone(),
-            max_deliveries,
-            has_terms,
-        });
+        self.withdraw_untouched(shared);
+        // A session that returns must not get an assignment whose withdrawal is being committed.
+        let mut assigned = shared.assigned.clone();
+        for number in self.not_committed().flat_map(|part| &part.withdrawn) {
+            assigned.remove(number);
+        }
+        self.committed = Some(Committed { is_served: queue.is_served(), assigned, max_deliveries, has_terms });
         self.count_failures(queue);
         self.end_moves(shared, queue);
         if std::mem::take(&mut self.may_compare) && self.compared_at != queue.finished() {

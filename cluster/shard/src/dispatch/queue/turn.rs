@@ -98,8 +98,12 @@ impl Dispatcher {
             let key = Key { queue: id, position };
             if assigned.contains(&position) {
                 self.pass_assigned(key, message, queue, jobs);
-            } else if let Some((_, wait)) = self.backlog.get(position) {
-                if let Some(to) = self.destination(*wait)
+            } else if let Some(&(_, wait)) = self.backlog.get(position) {
+                // A member may have got it from an earlier leader, and given it back.
+                if self.is_next_unread(position, queue) {
+                    self.pass_over(position);
+                }
+                if let Some(to) = self.destination(wait)
                     && let Some(job) = self.backlog.remove(position)
                 {
                     let of_key = job.key;
