@@ -69,6 +69,11 @@ impl Feeds {
         !self.due.is_empty()
     }
 
+    /// The connections whose deliveries have deadlines. [`Core::note_feed`] adds them again.
+    pub fn take_timed(&mut self) -> BTreeSet<ConnKey> {
+        std::mem::take(&mut self.timed)
+    }
+
     pub fn unknown_shards(&self) -> &[RouteIndex] {
         &self.unknown
     }
@@ -308,9 +313,6 @@ impl Core {
     pub(super) fn tick_feeds(&mut self, now: Moment, out: &mut Vec<Effect>) {
         self.feeds.began.get_or_insert(now);
         self.resume_feeds(out);
-        for key in std::mem::take(&mut self.feeds.timed) {
-            self.check_deadlines(now, key, out);
-        }
         if now >= self.feeds.next_report {
             self.feeds.next_report = now.next(REPORT_EVERY);
             std::mem::take(&mut self.feeds.unreported).into_iter().for_each(|key| self.tell_shard(key, true, out));

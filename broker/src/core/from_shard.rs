@@ -110,7 +110,7 @@ impl Core {
 
     /// Gives back the jobs whose timeout has passed, and ends the connection if missing acknowledgements stop it.
     pub(super) fn check_deadlines(&mut self, now: Moment, key: ConnKey, out: &mut Vec<Effect>) {
-        let is_read = self.wants_read(key) && now >= self.lenient_until;
+        let is_read = self.clients.readable(key, self.interest_complete).is_some() && now >= self.lenient_until;
         let Some((client, output)) = self.clients.connected(key) else { return };
         let checked = client.session_mut().check_deadlines(now, is_read, output);
         if let Err(why) = checked {

@@ -28,6 +28,9 @@ impl Core {
         let overdue = self.overdue(now, view);
         self.end_overdue(overdue, out);
         self.tick_feeds(now, out);
+        for key in self.feeds.take_timed() {
+            self.check_deadlines(now, key, out);
+        }
         let blockers = self.recount(now);
         if !blockers.is_empty() {
             self.end_overdue(blockers, out);

@@ -19,12 +19,13 @@ use crate::mqtt::{Client, Handling, Options, parse_payload};
 /// The topics of each kind of job. They spread the jobs over the partitions.
 const TOPICS: u64 = 16;
 /// The jobs that are not good, in turns. Without a timeout, a job that is never answered just stays with its consumer.
-const BAD_JOBS: [(Queue, Kind); 5] = [
+const BAD_JOBS: [(Queue, Kind); 6] = [
     (Queue::Plain, Kind::Crash),
     (Queue::Strict, Kind::Crash),
     (Queue::Strict, Kind::Silent),
     (Queue::Strict, Kind::Error),
     (Queue::Plain, Kind::Error),
+    (Queue::Plain, Kind::Silent),
 ];
 /// A long run has about so many of them. Those of the plain queue crash its consumers until the end.
 const BAD_JOBS_PER_RUN: u32 = 60;

@@ -458,3 +458,20 @@ fn a_group_without_a_queue_prefers_the_member_that_can_get_a_large_message() {
     post(&mut w, &["x".repeat(2000).as_str(); 4]);
     assert_eq!(other.read(&mut w).len(), 4);
 }
+
+#[test]
+fn jobs_that_are_never_answered_do_not_hold_up_a_worker_that_has_crashed_beside_them() {
+    let mut w = world(QueueOptions::default());
+    post(&mut w, &["silent"; 30]);
+    for _ in 0..4 {
+        let mut worker = Worker::new(&mut w, "worker");
+        pass_seconds(&mut w, 3);
+        worker.read(&mut w);
+        worker.crash(&mut w);
+    }
+    pass_seconds(&mut w, 10);
+    let mut worker = Worker::new(&mut w, "worker");
+    post(&mut w, &["good"]);
+    pass_seconds(&mut w, 2);
+    assert!(worker.read(&mut w).contains(&"good".to_owned()));
+}

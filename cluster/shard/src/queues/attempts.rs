@@ -20,8 +20,8 @@ pub enum Failure {
     Abandoned,
     /// The connection has ended while the client had this job and others. Any of them may be the reason.
     Interrupted {
-        /// Whether the client got it before the others.
-        is_oldest: bool,
+        /// Whether the client got it before the others, or has answered later ones.
+        is_suspect: bool,
     },
     /// The connection has ended while the client had only this job.
     Crashed,
@@ -56,9 +56,9 @@ impl Attempts {
                 self.retry_at = retry_at(now, self.failures);
                 false
             }
-            Failure::Interrupted { is_oldest } => {
+            Failure::Interrupted { is_suspect } => {
                 self.interruptions = self.interruptions.saturating_add(1);
-                is_oldest
+                is_suspect
             }
             Failure::Crashed => {
                 self.interruptions = self.interruptions.saturating_add(1);
@@ -120,8 +120,8 @@ mod tests {
     }
 
     #[test]
-    fn only_the_oldest_job_steps_aside_and_only_the_second_time() {
-        let [oldest, later] = [true, false].map(|is_oldest| Failure::Interrupted { is_oldest });
+    fn only_a_suspect_steps_aside_and_only_the_second_time() {
+        let [oldest, later] = [true, false].map(|is_suspect| Failure::Interrupted { is_suspect });
         let waits = |failures: &[Failure]| (after(failures).is_delayed(UnixMillis(0)), after(failures).behind);
         assert_eq!(waits(&[oldest]), (false, 0));
         assert_eq!(waits(&[later, later]), (false, 0));
@@ -130,7 +130,7 @@ mod tests {
 
     #[test]
     fn a_job_is_exhausted_only_by_a_failure_of_its_own() {
-        let shared = Failure::Interrupted { is_oldest: true };
+        let shared = Failure::Interrupted { is_suspect: true };
         assert!(!after(&[shared, shared, shared, Failure::Abandoned]).is_exhausted(1));
         assert!(!after(&[shared, shared, Failure::Rejected]).is_exhausted(3));
         assert_eq!(after(&[shared, shared]).window(3), Some(1));

@@ -11,8 +11,14 @@ use crate::mqtt::codec::{QoS, ReasonCode};
 use crate::mqtt::session::unacknowledged::{Entry, Stage, Unacknowledged};
 use crate::mqtt::session::{Ending, Session};
 
-/// How long a job with a narrow window may hold up the client's other jobs. Some clients acknowledge only whole batches.
-const NARROW_FOR: Duration = Duration::from_secs(10);
+/// How long a job with a narrow window may hold up the client's other jobs. A client may never answer it.
+const NARROW_FOR: Duration = Duration::from_secs(1);
+/// The same in a queue with `max_deliveries` and no timeout. A slow job becomes a dead letter only if it fails alone.
+const NARROW_FOR_DEAD_LETTERS: Duration = Duration::from_secs(60);
+/// The longest wait for the client's earlier jobs, before a job with a narrow window is sent regardless.
+const LONGEST_WAIT: Duration = Duration::from_secs(10);
+/// After a job has held up the others in vain, the connection has no narrow windows for so many times as long.
+const WIDE_TIMES: u32 = 10;
 
 const HUNG: Ending = Ending::with(
     ReasonCode::IMPLEMENTATION_SPECIFIC,
@@ -47,8 +53,7 @@ pub struct JobRules {
     pub(super) retries_on_error: bool,
     /// See [`Attempts::window`].
     window: Option<usize>,
-    /// Whether the window holds until the job is answered. Only so can a slow job fail alone, and become a dead letter.
-    is_window_firm: bool,
+    has_max_deliveries: bool,
 }
 
 impl JobRules {
@@ -58,7 +63,16 @@ impl JobRules {
             ack_timeout_s: options.ack_timeout_s,
             retries_on_error: options.retries_on_error,
             window: attempts.window(options.max_deliveries),
-            is_window_firm: options.max_deliveries > 0,
+            has_max_deliveries: options.max_deliveries > 0,
+        }
+    }
+
+    /// How long its window holds.
+    fn narrow_for(self) -> Duration {
+        match self.ack_timeout_s {
+            _ if !self.has_max_deliveries => NARROW_FOR,
+            0 => NARROW_FOR_DEAD_LETTERS,
+            _ => Duration::MAX,
         }
     }
 }
@@ -78,6 +92,8 @@ pub(super) struct Answers {
     /// Since when the next job has waited for its window, and whether it is sent regardless.
     waits_since: Option<Moment>,
     has_waited_enough: bool,
+    /// Until then, jobs are sent without their windows.
+    wide_until: Option<Moment>,
 }
 
 impl Answers {
@@ -90,9 +106,13 @@ impl Answers {
         oldest: None,
         waits_since: None,
         has_waited_enough: false,
+        wide_until: None,
     };
 
-    pub fn on_send(&mut self, taken: TakenJob, at: Moment) -> SentJob {
+    pub fn on_send(&mut self, mut taken: TakenJob, at: Moment) -> SentJob {
+        if self.wide_until.is_some() {
+            taken.rules.window = None;
+        }
         let job = SentJob { taken, at, sent_before: self.sent, answered_before: self.answered, is_overdue: false };
         self.sent += 1;
         self.timed += usize::from(taken.rules.ack_timeout_s > 0);
@@ -127,7 +147,7 @@ impl Answers {
             Departure::Orderly if was_in_line => Failure::Abandoned,
             Departure::Abrupt if was_in_line && place > 0 => Failure::Abandoned,
             _ if count == 1 => Failure::Crashed,
-            _ => Failure::Interrupted { is_oldest: place == 0 },
+            _ => Failure::Interrupted { is_suspect: place == 0 || self.is_passed_over(job) },
         }
     }
 }
@@ -139,11 +159,13 @@ fn held(sent: &Unacknowledged) -> impl Iterator<Item = &SentJob> {
 
 impl Jobs {
     pub(in crate::mqtt::session) fn has_deadlines(&self) -> bool {
-        self.answers.timed > 0 || self.answers.narrow > 0 || self.window_of_next().is_some()
+        let Answers { timed, narrow, wide_until, .. } = self.answers;
+        timed > 0 || narrow > 0 || wide_until.is_some() || self.window_of_next().is_some()
     }
 
     fn window_of_next(&self) -> Option<usize> {
-        self.arrived.front().and_then(|(job, _)| job.rules.window)
+        let (next, _) = self.arrived.front()?;
+        if self.answers.wide_until.is_some() { None } else { next.rules.window }
     }
 
     /// Whether the windows of the next job and of those at the client allow one more.
@@ -169,13 +191,19 @@ impl Jobs {
 
     /// Ends the narrow windows that have held up other jobs for too long.
     fn widen_windows(&mut self, now: Moment, sent: &mut Unacknowledged) {
+        self.answers.wide_until.take_if(|until| now >= *until);
         for job in sent.iter_mut().filter_map(Entry::job_mut).filter(|job| !job.is_overdue) {
-            if !job.taken.rules.is_window_firm && now.since(job.at) >= NARROW_FOR {
-                self.answers.narrow -= usize::from(job.taken.rules.window.take().is_some());
+            let narrow_for = job.taken.rules.narrow_for();
+            if now.since(job.at) >= narrow_for && job.taken.rules.window.take().is_some() {
+                self.answers.narrow -= 1;
+                self.answers.wide_until = Some(now + narrow_for * WIDE_TIMES);
             }
         }
-        if self.window_of_next().is_some() {
-            self.answers.has_waited_enough = now.since(*self.answers.waits_since.get_or_insert(now)) >= NARROW_FOR;
+        if let Some((next, _)) = self.arrived.front()
+            && next.rules.window.is_some()
+        {
+            let waited = now.since(*self.answers.waits_since.get_or_insert(now));
+            self.answers.has_waited_enough = waited >= next.rules.narrow_for().min(LONGEST_WAIT);
         }
     }
 
