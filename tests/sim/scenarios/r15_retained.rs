@@ -241,8 +241,10 @@ fn r15_a_replaced_node_does_not_count_until_it_has_caught_up() {
             s.ended(3);
             let with_will = Terms { will: Some(0), ..Terms::CLEAN };
             // The second connection waits for the will of the first.
-            s.admitted("kay", 1, with_will);
+            let watcher = s.watcher(2);
+            let first = s.admitted("kay", 1, with_will);
             s.admitted("kay", 2, with_will);
+            s.must("the will comes", 2000, || s.got(watcher) == s.wills(&[first]));
             let message = s.retained(s.up("ann", 1), "t");
             s.comes_back(4);
             assert_eq!(s.read("bob", 4, "t"), [message]);

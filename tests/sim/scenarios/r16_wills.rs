@@ -7,11 +7,11 @@ use super::*;
 const WILL: Terms = Terms { will: Some(0), ..Terms::KEEP };
 
 impl Scene {
-    fn watcher(&self, node: Node) -> Conn {
+    pub fn watcher(&self, node: Node) -> Conn {
         self.subscribes(self.kept("lou", node), "will/#", ExactlyOnce)
     }
 
-    fn wills(&self, conns: &[Conn]) -> Vec<Message> {
+    pub fn wills(&self, conns: &[Conn]) -> Vec<Message> {
         conns.iter().filter_map(|conn| self.conn(*conn).will).collect()
     }
 }
