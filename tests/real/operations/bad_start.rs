@@ -80,11 +80,12 @@ async fn config_check_finds_what_would_keep_a_node_from_serving() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap();
     let file = folder.join("rookery.toml").display().to_string();
+    let data = folder.join("data").display().to_string();
     let write = |mqtt: SocketAddr, more: &str| {
         let [listen, grpc] = [free_address(), free_address()];
         let text = format!(
             "\u{FEFF}[cluster]\nlisten = \"{listen}\"\n[api]\ngrpc = \"{grpc}\"\nhttp = \"off\"\n[listeners]\n\
-             mqtt = \"{mqtt}\"\nmqtts = \"off\"\nwss = \"off\"\n{more}"
+             mqtt = \"{mqtt}\"\nmqtts = \"off\"\nwss = \"off\"\n{more}[node]\ndata_dir = {data:?}\n"
         );
         fs::write(&file, text).unwrap();
     };
