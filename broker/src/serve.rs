@@ -144,6 +144,9 @@ fn close(shared: &Shared, key: ConnKey, mut incoming: Box<Incoming>, end: End) -
     if passed.is_none() && matches!(end, End::Closing) {
         return Stage::Flushing(incoming, Box::pin(sleep(RELEASE_FLUSH)));
     }
+    if passed.is_none() && matches!(end, End::Gone) {
+        incoming.answer_close();
+    }
     let is_lost = passed.is_none() && matches!(end, End::Gone) && !matches!(*incoming, Incoming::Local(_));
     if is_lost && shared.core.borrow_mut().waits_to_end(shared.now(), key) {
         return Stage::Lost;

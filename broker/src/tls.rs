@@ -10,7 +10,7 @@ use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
 
 use bytes::{Buf, BytesMut};
 use rustls::{CommonState, ServerConfig};
@@ -65,6 +65,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TlsStream<S> {
     /// The socket.
     pub fn get_mut(&mut self) -> &mut S {
         &mut self.socket
+    }
+
+    /// Answers the client's close_notify, if it has sent one and the socket has room (RFC 5246 §7.2.1).
+    pub fn answer_close(&mut self) {
+        if matches!(self.records.end, Some(Ok(()))) {
+            _ = Pin::new(self).poll_shutdown(&mut Context::from_waker(Waker::noop()));
+        }
     }
 
     /// Reads from the socket once.

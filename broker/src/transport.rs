@@ -313,6 +313,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Incoming<S> {
         self.socket().map_or(Poll::Ready(Ok(())), |socket| Pin::new(socket).poll_shutdown(cx))
     }
 
+    /// See [`TlsStream::answer_close`].
+    pub fn answer_close(&mut self) {
+        match self {
+            Self::Tls(tls) => tls.answer_close(),
+            Self::Wss(ws) => ws.get_mut().get_mut().answer_close(),
+            Self::Tcp(_) | Self::Ws(_) | Self::Local(_) => {}
+        }
+    }
+
     /// Whether the transport has its own closing handshake.
     pub fn has_goodbye(&self) -> bool {
         !matches!(self, Self::Tcp(_) | Self::Local(_))

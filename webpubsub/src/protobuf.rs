@@ -92,8 +92,8 @@ fn is_any(bytes: &[u8]) -> bool {
 
 fn payload(data: Checked<'_>) -> Payload {
     let content = match data {
-        Checked::Text(text) => Content::Text(text.into()),
-        Checked::Json(text) => Content::Json(text.into()),
+        // Most published schemas lack `json_data`, so clients that are generated from them would get no data.
+        Checked::Text(text) | Checked::Json(text) => Content::Text(text.into()),
         // Other bytes in this field would make the whole frame unreadable.
         Checked::Protobuf(bytes) if is_any(bytes) => Content::Any(bytes.into()),
         Checked::Protobuf(bytes) | Checked::Binary(bytes) => Content::Binary(bytes.into()),

@@ -104,7 +104,7 @@ test("protobuf clients talk with JSON clients, and recover at another node", asy
   const again = await socket(t, url, [RELIABLE, RELIABLE_PROTOBUF]);
   for (const frame of [hello, message(field(1, "hi"), 1)]) assert.deepEqual(await again.frames.next(), frame);
   json.say({ type: "sendToGroup", group: "g", data: [1] });
-  assert.deepEqual(await again.frames.next(), message(field(4, "[1]"), 2));
+  assert.deepEqual(await again.frames.next(), message(field(1, "[1]"), 2));
   sender.send("text");
   assert.equal((await sender.closed)[0], 1003);
 });

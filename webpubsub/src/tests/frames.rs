@@ -72,6 +72,10 @@ fn replies_have_the_field_numbers_of_the_protocol() {
             Reply::InvokeResponse { id: "a", outcome: Ok(Some(Checked::Text("a"))), metadata: None },
             field(5, &[a, &int(2, 1), &field(3, &[a])]),
         ),
+        (
+            Reply::InvokeResponse { id: "a", outcome: Ok(Some(Checked::Json("1"))), metadata: None },
+            field(5, &[a, &int(2, 1), &field(3, &[&text(1, "1")])]),
+        ),
         (Reply::StreamAck { id: "a", expected: 2 }, field(6, &[a, &int(2, 2)])),
         (Reply::StreamClosed("a", failed), field(8, &[a, &field(2, &[fault])])),
     ] {

@@ -41,6 +41,16 @@ async fn sessions_are_resumed_in_both_versions_of_tls() {
 }
 
 #[tokio::test]
+async fn a_close_notify_is_answered() {
+    let world = World::new(1);
+    for version in [&TLS12, &TLS13] {
+        let mut stream = admitted(&world, "c", &Arc::new(world.client_tls_of(&[version], &[]))).await.unwrap();
+        stream.shutdown().await.unwrap();
+        within(stream.read_to_end(&mut Vec::new())).await.expect("an end without close_notify is an error");
+    }
+}
+
+#[tokio::test]
 async fn a_client_that_names_protocols_names_the_listeners() {
     let world = World::new(1);
     let mut refused = 0;
