@@ -98,7 +98,7 @@ use self::sample::Samplers;
 pub use self::stats::{Backlog, DropReason, Dropped, Overload, Stats, Work};
 use self::subscribe::Barriers;
 use self::sys_topics::System;
-pub use self::sys_topics::{Bulletin, Facts, Watched};
+pub use self::sys_topics::{Bulletin, Facts, Overview, Watched};
 use self::tenants::Tenants;
 pub use self::tenants::{Counts, Figures, Limited, MemoryBudget, MemoryLimit, Quota, Tally, Usage};
 use self::trace::Traces;

@@ -1,6 +1,8 @@
 //! `$SYS` topics: figures about a broker on this node, and about the cluster, for the broker's own clients. Workers
 //! report figures only of brokers that have a subscriber to such topics.
 
+mod load;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +10,9 @@ use std::time::Duration;
 use rookery_base::clock::Moment;
 use rookery_base::ids::{BrokerId, NodeId, WorkerId};
 use rookery_base::topics::matches;
+use rookery_shard::worker_api::Counters;
 
+use self::load::Load;
 use super::clients::{Answer, Client};
 use super::keys::TenantIndex;
 use super::tenants::{Figures, Receiver, SYS};
@@ -50,13 +54,38 @@ pub trait Bulletin: Send + std::fmt::Debug {
     fn watched(&mut self, now: Moment) -> Vec<BrokerId>;
     /// Reports a worker's figures of a broker.
     fn report(&mut self, broker: BrokerId, worker: WorkerId, figures: Figures);
-    /// The sums of all workers' reports.
-    fn figures(&self, broker: BrokerId) -> Figures;
+    /// What is known of a requested broker.
+    fn overview(&self, broker: BrokerId) -> Overview;
 }
 
-/// Requested brokers, each with the end of the request and the reports.
+/// The figures of a broker.
+#[derive(Clone, Debug, Default)]
+pub struct Overview {
+    /// The sums of the reports of this node's workers.
+    pub figures: Figures,
+    load: Load,
+    /// The sums of all live nodes, if each has responded.
+    totals: Option<Counters>,
+}
+
+/// The requested brokers.
 #[derive(Debug, Default)]
-pub struct Watched(BTreeMap<BrokerId, (Moment, BTreeMap<WorkerId, Figures>)>);
+pub struct Watched(BTreeMap<BrokerId, Watch>);
+
+#[derive(Debug, Default)]
+struct Watch {
+    /// The end of the request.
+    until: Moment,
+    reports: BTreeMap<WorkerId, Figures>,
+    load: Load,
+    totals: Option<Counters>,
+    /// When the other nodes are asked next.
+    totals_due: Moment,
+}
+
+fn sum(reports: &BTreeMap<WorkerId, Figures>) -> Figures {
+    reports.values().fold(Figures::default(), Figures::and)
+}
 
 /// The core's state for `$SYS` topics.
 #[derive(Debug, Default)]
@@ -80,26 +109,46 @@ struct Schedule {
 impl Watched {
     /// See [`Bulletin::watch`].
     pub fn watch(&mut self, broker: BrokerId, until: Moment) {
-        self.0.entry(broker).or_default().0 = until;
+        self.0.entry(broker).or_default().until = until;
     }
 
     /// See [`Bulletin::watched`].
     pub fn watched(&mut self, now: Moment) -> Vec<BrokerId> {
-        self.0.retain(|_, (until, _)| *until >= now);
+        self.0.retain(|_, watch| watch.until >= now);
+        for Watch { load, reports, .. } in self.0.values_mut() {
+            load.sample(now, || sum(reports));
+        }
         self.0.keys().copied().collect()
     }
 
     /// See [`Bulletin::report`].
     pub fn report(&mut self, broker: BrokerId, worker: WorkerId, figures: Figures) {
-        if let Some((_, reports)) = self.0.get_mut(&broker) {
-            reports.insert(worker, figures);
+        if let Some(watch) = self.0.get_mut(&broker) {
+            watch.reports.insert(worker, figures);
         }
     }
 
-    /// See [`Bulletin::figures`].
-    pub fn figures(&self, broker: BrokerId) -> Figures {
-        let reports = self.0.get(&broker).into_iter().flat_map(|(_, reports)| reports.values());
-        reports.fold(Figures::default(), Figures::and)
+    /// See [`Bulletin::overview`].
+    pub fn overview(&self, broker: BrokerId) -> Overview {
+        let Some(watch) = self.0.get(&broker) else { return Overview::default() };
+        Overview { figures: sum(&watch.reports), load: watch.load.clone(), totals: watch.totals }
+    }
+
+    /// The brokers whose totals of all nodes are due, sorted. They are due again after `every`.
+    pub fn take_due_totals(&mut self, now: Moment, every: Duration) -> Vec<BrokerId> {
+        let mut due = Vec::new();
+        for (broker, watch) in self.0.iter_mut().filter(|(_, watch)| watch.totals_due <= now) {
+            watch.totals_due = now + every;
+            due.push(*broker);
+        }
+        due
+    }
+
+    /// Stores the sums of all nodes' counters. `None`: a node has not responded.
+    pub fn set_totals(&mut self, broker: BrokerId, totals: Option<Counters>) {
+        if let Some(watch) = self.0.get_mut(&broker) {
+            watch.totals = totals;
+        }
     }
 }
 
@@ -215,14 +264,18 @@ impl Core {
 
 /// All topics with their current values.
 fn values(broker: BrokerId, bulletin: &dyn Bulletin) -> Vec<(String, String)> {
-    let (facts, figures) = (bulletin.facts(broker), bulletin.figures(broker));
+    let facts = bulletin.facts(broker);
+    let Overview { figures, load, totals } = bulletin.overview(broker);
     let Figures { counts, connected, subscriptions } = figures;
     let own = [
         ("version", concat!("rookery version ", env!("CARGO_PKG_VERSION")).to_owned()),
         ("uptime", format!("{} seconds", facts.uptime.as_secs())),
         ("clients/connected", connected.to_string()),
+        ("clients/active", connected.to_string()),
+        ("clients/maximum", load.peak.max(connected).to_string()),
         // Sessions without a connection are in shards, and belong to no node.
         ("clients/disconnected", "0".to_owned()),
+        ("clients/inactive", "0".to_owned()),
         ("clients/total", connected.to_string()),
         ("subscriptions/count", subscriptions.to_string()),
         ("retained messages/count", facts.retained.to_string()),
@@ -230,6 +283,8 @@ fn values(broker: BrokerId, bulletin: &dyn Bulletin) -> Vec<(String, String)> {
         ("messages/sent", counts.sent.to_string()),
         ("bytes/received", counts.bytes_received.to_string()),
         ("bytes/sent", counts.bytes_sent.to_string()),
+        ("publish/messages/received", counts.received.to_string()),
+        ("publish/messages/sent", counts.sent.to_string()),
         ("publish/messages/dropped", counts.dropped.values().sum::<u64>().to_string()),
     ];
     let cluster = [
@@ -243,5 +298,17 @@ fn values(broker: BrokerId, bulletin: &dyn Bulletin) -> Vec<(String, String)> {
         all.push((named("broker/publish/messages/dropped", reason.label()), n.to_string()));
     }
     all.extend(cluster.into_iter().map(|(name, value)| (named("cluster", name), value)));
+    all.extend(load.values().into_iter().map(|(name, value)| (named("broker/load", &name), value)));
+    if let Some(totals) = totals {
+        let sums = [
+            ("clients/connected", totals.connections),
+            ("messages/received", totals.received),
+            ("messages/sent", totals.sent),
+            ("publish/messages/dropped", totals.dropped),
+            ("bytes/received", totals.bytes_received),
+            ("bytes/sent", totals.bytes_sent),
+        ];
+        all.extend(sums.map(|(name, value)| (named("cluster", name), value.to_string())));
+    }
     all
 }

@@ -28,13 +28,17 @@ async fn figures_are_for_those_whose_token_names_them() {
     let mut watcher = connect(&cluster, 1, &named[0]).await;
     watcher.subscribe(&[("$SYS/#", QoS::AtMostOnce)]).await.expect("subscribes");
     let mut figures = BTreeMap::new();
-    while figures.len() < 15 {
+    let _elsewhere = connect(&cluster, 2, &issue(&cluster, &["--client-id", "far"]).await[0]).await;
+    while figures.get("$SYS/cluster/clients/connected").is_none_or(|count| count != "2")
+        || !figures.contains_key("$SYS/broker/load/bytes/sent/1min")
+    {
         let (topic, value) = next_message(&mut watcher).await;
         figures.insert(topic, value);
     }
     let figure = |name: &str| figures[&format!("$SYS/{name}")].as_str();
     assert_eq!(figure("broker/version"), concat!("rookery version ", env!("CARGO_PKG_VERSION")));
     assert_eq!((figure("broker/clients/connected"), figure("broker/subscriptions/count")), ("1", "1"));
+    assert!(figure("broker/load/bytes/sent/1min").parse::<f64>().is_ok());
     assert_eq!((figure("cluster/node"), figure("cluster/nodes/total")), ("1", "3"));
 
     let others = issue(&cluster, &["--client-id", "other"]).await;

@@ -21,6 +21,8 @@ pub struct Counts {
     pub from_programs: u64,
     /// Their bytes.
     pub bytes_from_programs: u64,
+    /// Connections that were served.
+    pub connections: u64,
 }
 
 /// Figures about a broker on one worker.
@@ -40,6 +42,7 @@ impl Figures {
         let (counts, more) = (&mut self.counts, &other.counts);
         counts.received += more.received;
         counts.sent += more.sent;
+        counts.connections += more.connections;
         counts.from_programs += more.from_programs;
         counts.bytes_from_programs += more.bytes_from_programs;
         counts.bytes_received += more.bytes_received;

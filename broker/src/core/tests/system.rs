@@ -36,8 +36,8 @@ impl Bulletin for Board {
     fn report(&mut self, broker: BrokerId, worker: WorkerId, figures: Figures) {
         self.watched.lock().unwrap().report(broker, worker, figures);
     }
-    fn figures(&self, broker: BrokerId) -> Figures {
-        self.watched.lock().unwrap().figures(broker)
+    fn overview(&self, broker: BrokerId) -> Overview {
+        self.watched.lock().unwrap().overview(broker)
     }
 }
 
@@ -119,7 +119,7 @@ fn a_subscriber_is_told_at_once_and_then_now_and_then() {
     for (topic, value) in expected {
         assert_eq!(told.get(&format!("$SYS/broker/{topic}")).map(String::as_str), Some(value), "{topic}");
     }
-    assert_eq!(told.len(), expected.len() + 2);
+    assert_eq!(told.len(), expected.len() + 7);
     assert_ne!(told["$SYS/broker/bytes/received"], "0");
     w.tick(9_999);
     assert_eq!(w.figures(a).0.len(), 0);
@@ -129,7 +129,7 @@ fn a_subscriber_is_told_at_once_and_then_now_and_then() {
     let (told, retained) = w.figures(a);
     assert!(!retained);
     assert_eq!(told["$SYS/broker/messages/received"], "2");
-    assert_eq!(told["$SYS/broker/messages/sent"], "12");
+    assert_eq!(told["$SYS/broker/messages/sent"], "17");
     assert_ne!(told["$SYS/broker/bytes/sent"], "0");
 }
 
@@ -172,7 +172,7 @@ fn all_workers_of_the_node_are_added_up() {
     let (p, _) = all[1].connect(Version::V5, "p");
     all[1].publish(p, "t", None);
     all[1].tick(0);
-    assert_eq!(board.figures(B), Figures::default(), "nobody wants to know");
+    assert_eq!(board.overview(B).figures, Figures::default(), "nobody wants to know");
     let a = all[0].watcher("a", "$SYS/#");
     assert_eq!(all[0].figures(a).0.len(), 0, "the other has not reported");
     for _ in 0..2 {
@@ -196,10 +196,10 @@ fn nothing_is_reported_once_nobody_subscribes() {
     let w = &mut all[0];
     let a = w.watcher("a", "$SYS/#");
     w.tick(250);
-    assert_ne!(board.figures(B), Figures::default());
+    assert_ne!(board.overview(B).figures, Figures::default());
     w.step(Input::Closed { conn: a });
     (0..20).for_each(|_| w.tick(250));
-    assert_eq!(board.figures(B), Figures::default());
+    assert_eq!(board.overview(B).figures, Figures::default());
 }
 
 #[test]

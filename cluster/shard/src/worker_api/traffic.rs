@@ -79,6 +79,18 @@ pub struct Counters {
     pub bytes_sent: u64,
 }
 
+impl Counters {
+    /// Adds those of another worker or node.
+    pub fn add(&mut self, more: &Self) {
+        self.connections += more.connections;
+        self.received += more.received;
+        self.sent += more.sent;
+        self.dropped += more.dropped;
+        self.bytes_received += more.bytes_received;
+        self.bytes_sent += more.bytes_sent;
+    }
+}
+
 /// All brokers of a node in one interval of its history.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Totals {
@@ -150,13 +162,7 @@ impl SeenTraffic {
         let mut sum = Self::default();
         for Self { counters, sample, retained } in all {
             for (key, more) in counters {
-                let it = sum.counters.entry(key).or_default();
-                it.connections += more.connections;
-                it.received += more.received;
-                it.sent += more.sent;
-                it.dropped += more.dropped;
-                it.bytes_received += more.bytes_received;
-                it.bytes_sent += more.bytes_sent;
+                sum.counters.entry(key).or_default().add(&more);
             }
             for (flows, more) in [(&mut sum.sample.topics, sample.topics), (&mut sum.sample.clients, sample.clients)] {
                 more.into_iter().for_each(|(name, flow)| flows.entry(name).or_default().add(flow));

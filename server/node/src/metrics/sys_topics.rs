@@ -6,7 +6,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use rookery_base::clock::{Moment, SharedClock};
 use rookery_base::ids::{BrokerId, NodeId, WorkerId};
-use rookery_broker::core::{Bulletin, Facts, Figures, Watched};
+use rookery_broker::core::{Bulletin, Facts, Figures, Overview, Watched};
 use rookery_metadata::Metadata;
 use rookery_storage::retained::store::Store;
 
@@ -61,7 +61,7 @@ impl Bulletin for NodeFigures {
         self.watched.lock().report(broker, worker, figures);
     }
 
-    fn figures(&self, broker: BrokerId) -> Figures {
-        self.watched.lock().figures(broker)
+    fn overview(&self, broker: BrokerId) -> Overview {
+        self.watched.lock().overview(broker)
     }
 }

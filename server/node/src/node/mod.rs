@@ -34,6 +34,7 @@ mod recovery;
 mod services;
 mod start;
 mod stop;
+mod sys_totals;
 
 use std::sync::Arc;
 

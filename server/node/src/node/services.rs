@@ -68,7 +68,7 @@ pub struct NodeServices {
     /// Permits to count subscribers on other nodes.
     counts: Semaphore,
     /// The figures below `$SYS`; `None` if they are off.
-    figures: Option<NodeFigures>,
+    pub(super) figures: Option<NodeFigures>,
     mailboxes: Vec<Arc<Mailbox>>,
     pub(super) forwarding: ForwardService,
     forward: OnceLock<Forward>,

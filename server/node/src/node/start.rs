@@ -37,7 +37,7 @@ use super::home_cell::Contact;
 use super::monitoring::NodeHealth;
 use super::peer_port::PeerPort;
 use super::services::Parts;
-use super::{Administration, Host, Node, answers, drain, follow, history, load, local, migrate, recovery};
+use super::{Administration, Host, Node, answers, drain, follow, history, load, local, migrate, recovery, sys_totals};
 use crate::features::Features;
 use crate::homes::{self};
 use crate::housekeeping::{expired_passwords, retired_keys};
@@ -271,6 +271,7 @@ impl Node {
         };
         tasks.spawn(drain::follow(admin.clone()));
         tasks.spawn(history::record(admin.clone()));
+        tasks.spawn(sys_totals::collect(admin.clone()));
         tasks.spawn(load::watch(admin.clone(), host.clone(), stores.paced.clone()));
         tasks.spawn(recovery::follow(files.node, metadata.clone(), groups.clone()));
         keep_certificate(&mut tasks, config, tls, &authority);

@@ -11,6 +11,7 @@ impl Tenant {
     /// A client is served, or a session is prepared for keeping.
     pub fn connection_began(&mut self) {
         self.connections += 1;
+        self.counts.connections += 1;
     }
 
     /// The client or session of [`Self::connection_began`] has ended. `buffered` bytes were buffered for it.

@@ -1,0 +1,43 @@
+//! Adds up the counters of all nodes for `$SYS/cluster`, for the brokers that have a subscriber to `$SYS` on this node.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rookery_base::ids::BrokerId;
+use rookery_shard::worker_api::{ClientsAsked, Counters, TrafficAsked};
+
+use super::admin::Admin;
+use crate::metrics::sys_topics::NodeFigures;
+
+/// How soon a broker's first subscriber causes a query.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// A reply has a bounded number of rows, one for each broker and node.
+const BROKERS_PER_QUERY: usize = 64;
+
+pub async fn collect(admin: Arc<Admin>) {
+    loop {
+        tokio::time::sleep(LOOK_EVERY).await;
+        for services in admin.cells.running() {
+            let Some(figures) = &services.figures else { continue };
+            // Twice in an interval, so that a subscriber never gets the same totals again.
+            let due = figures.watched.lock().take_due_totals(figures.clock.now(), figures.interval / 2);
+            for brokers in due.chunks(BROKERS_PER_QUERY) {
+                update(&admin, figures, brokers).await;
+            }
+        }
+    }
+}
+
+async fn update(admin: &Admin, figures: &NodeFigures, brokers: &[BrokerId]) {
+    let nodes = figures.metadata.view().live_set().keys().copied().collect();
+    let asked = ClientsAsked::Traffic(TrafficAsked::Counters(Some(brokers.to_vec())));
+    let (found, silent) = admin.queries.clients(nodes, asked).await;
+    for broker in brokers {
+        let mut totals = Counters::default();
+        for (_, counters) in found.traffic.counters.iter().filter(|((of, _), _)| of == broker) {
+            totals.add(counters);
+        }
+        // Without a node's counters, the totals would drop and then jump.
+        figures.watched.lock().set_totals(*broker, silent.is_empty().then_some(totals));
+    }
+}
