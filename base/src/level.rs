@@ -71,6 +71,9 @@ impl Level {
     pub const IDENTITY_SHARES: Level = Level(14);
     /// A QoS 0 publish on the topic of its client's will takes the same path as the will.
     pub const BIRTH_MESSAGES: Level = Level(14);
+    /// ACLs may be longer and have `$#`, and a user name can replace the client ID. A deleted user's certificate is
+    /// refused. Revocation lists are ordered by their numbers.
+    pub const EXACT_ACCESS: Level = Level(14);
     /// Brokers have the limit `strict_receive_maximum`.
     pub const STRICT_RECEIVE_MAXIMUM: Level = Level(14);
     /// Shards count deliveries and drops, keep dead letters, and slow down links. Named queues have options.

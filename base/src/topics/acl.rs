@@ -5,16 +5,13 @@ use std::sync::{Arc, LazyLock};
 use serde::{Deserialize, Serialize};
 
 use super::cover::{covers, overlap};
+use super::dollar::{DOLLAR_TOPICS, is_dollar_topic, rule_matches};
 use super::grammar::{ParsedFilter, TopicError, matches};
 use super::read_rights::{ReadRights, Rule};
 use super::variables::{VARIABLES, Variables, check_template};
 
 /// Most filters to publish to, and as many to subscribe to: each publish may have to be matched against all of them.
 pub const MAX_ACL_FILTERS: usize = 64;
-/// Most filters in each list of [`TopicRules`].
-const MAX_RULE_FILTERS: usize = 256;
-/// Most bytes of all filters of [`TopicRules`].
-const MAX_RULE_BYTES: usize = 8 << 10;
 /// Topics of the server itself. An ACL can allow publishing only the states of bridges there (MQTT 5 §4.7.2).
 const SYSTEM: &str = "$SYS";
 
@@ -53,6 +50,23 @@ pub struct TopicRules {
     pub deny: Vec<String>,
 }
 
+/// What [`TopicRules`] may have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RuleBounds {
+    /// Filters in each list.
+    filters: usize,
+    /// Bytes of all filters.
+    bytes: usize,
+    has_dollar_topics: bool,
+}
+
+impl RuleBounds {
+    /// Those of 0.2.0.
+    pub const FIRST: Self = Self { filters: 256, bytes: 8 << 10, has_dollar_topics: false };
+    /// The largest rules that fit into a command of the metadata.
+    pub const LATEST: Self = Self { filters: 1024, bytes: 32 << 10, has_dollar_topics: true };
+}
+
 impl TopicRules {
     /// All its filters.
     pub fn filters(&self) -> impl Iterator<Item = &String> {
@@ -61,17 +75,26 @@ impl TopicRules {
 
     /// Refuses invalid filters, and too many.
     pub fn check(&self) -> Result<(), BadAcl> {
+        self.check_within(RuleBounds::LATEST)
+    }
+
+    /// Refuses invalid filters, and rules that exceed `bounds`.
+    pub fn check_within(&self, bounds: RuleBounds) -> Result<(), BadAcl> {
         let longest = self.publish.len().max(self.subscribe.len()).max(self.deny.len());
-        if longest > MAX_RULE_FILTERS || self.filters().map(String::len).sum::<usize>() > MAX_RULE_BYTES {
-            return Err(BadAcl::TooLarge);
+        if longest > bounds.filters || self.filters().map(String::len).sum::<usize>() > bounds.bytes {
+            return Err(BadAcl::TooLarge(bounds));
         }
-        self.filters().try_for_each(|filter| check_template(filter))
+        let allowed = self.publish.iter().chain(&self.subscribe);
+        let templates = allowed.filter(|it| !bounds.has_dollar_topics || *it != DOLLAR_TOPICS).chain(&self.deny);
+        templates.map(String::as_str).try_for_each(check_template)
     }
 
     /// One client's rights. If a variable has no fitting value, its filter allows nothing, or denies everything from the
     /// level of its first variable on.
     pub fn acl(&self, values: &Variables<'_>) -> Acl {
-        let allowed = |filters: &[String]| filters.iter().filter_map(|it| values.resolve(it).ok()).collect();
+        let resolve =
+            |it: &String| if it == DOLLAR_TOPICS { Some(DOLLAR_TOPICS.into()) } else { values.resolve(it).ok() };
+        let allowed = |filters: &[String]| filters.iter().filter_map(resolve).collect();
         let mut acl = Acl { publish: allowed(&self.publish), subscribe: allowed(&self.subscribe), exceptions: None };
         if !self.deny.is_empty() {
             acl.exceptions_mut().deny = self.deny.iter().map(|it| values.resolve_or_widen(it)).collect();
@@ -95,8 +118,8 @@ pub enum BadAcl {
     #[error("an acl has at most {MAX_ACL_FILTERS} filters to publish to and as many to subscribe to")]
     TooMany,
     /// Too much for [`TopicRules`].
-    #[error("topics have at most {MAX_RULE_FILTERS} filters of each kind, with {MAX_RULE_BYTES} bytes together")]
-    TooLarge,
+    #[error("topics have at most {} filters of each kind, with {} bytes together", .0.filters, .0.bytes)]
+    TooLarge(RuleBounds),
     /// Not a topic filter.
     #[error("{0:?} in an acl is not a topic filter: {1}")]
     Filter(String, TopicError),
@@ -196,7 +219,7 @@ impl Acl {
         let is_listed = if topic.starts_with('$') {
             let system = topic.strip_prefix(SYSTEM).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
             let counts = |filter: &str| !system || bridge_of_state_topic(filter).is_some();
-            self.publish.filters.iter().any(|filter| counts(filter) && matches(filter, topic))
+            self.publish.filters.iter().any(|filter| counts(filter) && rule_matches(filter, topic))
         } else {
             self.publish.all || self.publish.filters.iter().any(|filter| matches(filter, topic))
         };
@@ -206,7 +229,7 @@ impl Acl {
     /// Whether the client may receive messages with this valid topic name. Allocates nothing.
     pub fn may_receive(&self, topic: &str) -> bool {
         let all = self.subscribe.all && !topic.starts_with('$');
-        let is_listed = all || self.subscribe.filters.iter().any(|filter| matches(filter, topic));
+        let is_listed = all || self.subscribe.filters.iter().any(|filter| rule_matches(filter, topic));
         self.decide(is_listed, &|denied| matches(denied, topic), &|other| other.may_receive(topic))
     }
 
@@ -258,7 +281,9 @@ impl Acl {
 
     fn covers(&self, filter: &ParsedFilter<'_>) -> bool {
         let all = self.subscribe.all && !filter.filter.starts_with('$');
-        all || self.subscribe.filters.iter().any(|allowed| covers(allowed, filter))
+        let is_covered =
+            |rule: &str| if rule == DOLLAR_TOPICS { is_dollar_topic(filter.filter) } else { covers(rule, filter) };
+        all || self.subscribe.filters.iter().any(|rule| is_covered(rule))
     }
 
     #[inline]

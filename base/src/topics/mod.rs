@@ -3,6 +3,7 @@
 
 mod acl;
 mod cover;
+mod dollar;
 mod grammar;
 mod hash;
 mod index;
@@ -11,8 +12,9 @@ mod read_rights;
 mod share;
 mod variables;
 
-pub use acl::{Acl, BadAcl, MAX_ACL_FILTERS, TopicRules, bridge_of_state_topic};
+pub use acl::{Acl, BadAcl, MAX_ACL_FILTERS, RuleBounds, TopicRules, bridge_of_state_topic};
 pub use cover::covers;
+pub use dollar::{DOLLAR_TOPICS, rule_intersection};
 pub use grammar::{
     MAX_FILTER_LEVELS, MAX_TOPIC_BYTES, ParsedFilter, TopicError, matches, validate_filter, validate_topic,
 };

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::cover::{intersection, overlap};
+use super::cover::overlap;
+use super::dollar::{rule_intersection, rule_matches};
 use super::grammar::matches;
 
 /// Bytes that a rule counts besides its filter.
@@ -84,7 +85,7 @@ impl<'a> FilterWithExceptions<'a> {
 impl ReadRights {
     /// Whether the client may receive messages with this valid topic name.
     pub fn allow(&self, topic: &str) -> bool {
-        self.0.iter().all(|rules| rules.iter().find(|it| matches(&it.filter, topic)).is_some_and(|it| it.allows))
+        self.0.iter().all(|rules| rules.iter().find(|it| rule_matches(&it.filter, topic)).is_some_and(|it| it.allows))
     }
 
     /// Splits `filter` into parts that match its allowed topics. A part is a filter or a [`FilterWithExceptions`]. If
@@ -119,7 +120,7 @@ impl ReadRights {
                 continue;
             }
             let within =
-                |part: &Part| Some(part.followed_by(intersection(&part.filter, &rule.filter)?.into(), denials));
+                |part: &Part| Some(part.followed_by(rule_intersection(&part.filter, &rule.filter)?.into(), denials));
             narrowed.extend(parts.iter().filter_map(within));
         }
         (narrowed.len() <= NARROWED_FILTERS).then_some(narrowed)
@@ -142,7 +143,7 @@ mod tests {
     const FILTER: &str = "#|[ab+$](/[ab+]?){0,2}(/#)?";
 
     fn acl() -> impl Strategy<Value = Acl> {
-        (vec(FILTER, 0..4), vec(FILTER, 0..2))
+        (vec(prop_oneof![9 => FILTER, 1 => "\\$#"], 0..4), vec(FILTER, 0..2))
             .prop_map(|(subscribe, deny)| TopicRules { publish: Vec::new(), subscribe, deny }.acl(&Variables::of("c")))
     }
 

@@ -7,8 +7,10 @@ use std::ops::Bound;
 use std::sync::{Arc, LazyLock};
 
 use imbl::OrdMap;
+use rookery_base::clock::UnixMillis;
 use rookery_base::ids::BrokerId;
-use rookery_base::topics::TopicRules;
+use rookery_base::level::Level;
+use rookery_base::topics::{RuleBounds, TopicRules};
 use serde::{Deserialize, Serialize};
 
 use self::revocation_lists::{ListPart, RevocationList};
@@ -21,6 +23,10 @@ use super::state::State;
 
 /// Users in one part of a backup.
 const USERS_IN_PART: usize = 200;
+/// A part is also full with this many [`User::bytes`].
+const BYTES_IN_PART: usize = 1 << 20;
+/// Maximum size of the ACLs in [`AccessRules`], in bytes. A backup stores all of them in one command.
+const MAX_RULES_BYTES: usize = 40 << 10;
 
 /// All that one broker has of it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,6 +40,8 @@ pub(super) struct BrokerAccess {
     /// Counts the changes of users and rules.
     changes: u64,
     versions: AccessVersions,
+    /// How many of `users` are [deleted](User::is_deleted).
+    deleted_users: usize,
 }
 
 /// For each kind of client, the number of the last change of its rules. A connection ends when that moves on.
@@ -111,6 +119,22 @@ pub enum AccessChange {
 /// Where the next part of a backup begins: at this broker, after this user.
 pub type AccessCursor = (BrokerId, Option<Arc<str>>);
 
+impl AccessRules {
+    /// Refuses invalid filters, and ACLs that are too long for a cluster at `level`.
+    pub fn check(&self, level: Level) -> Result<(), Refused> {
+        let anonymous = self.anonymous.as_ref().map(|it| &it.topics);
+        let all = self.user_topics.iter().chain(&self.certificate_topics).chain(anonymous);
+        all.clone().try_for_each(|topics| check_topics(topics, level))?;
+        if all.flat_map(TopicRules::filters).map(|filter| filter.len() + 2).sum::<usize>() > MAX_RULES_BYTES {
+            return Err(Refused::limit(format!(
+                "the ACLs for all users, for anonymous clients and for certificates have at most {MAX_RULES_BYTES} bytes \
+                 together"
+            )));
+        }
+        Ok(())
+    }
+}
+
 impl AccessPatch {
     fn applied_to(self, old: AccessRules) -> AccessRules {
         AccessRules {
@@ -128,31 +152,34 @@ impl AccessPatch {
 
 impl BrokerAccess {
     /// Returns whether connected clients must be checked again.
-    fn apply(&mut self, change: AccessChange) -> Result<bool, Refused> {
+    fn apply(&mut self, change: AccessChange, level: Level, now: UnixMillis) -> Result<bool, Refused> {
         self.changes = self.changes.saturating_add(1);
         match change {
-            AccessChange::SetRules(rules) => self.set_rules(rules),
-            AccessChange::PatchRules(patch) => self.set_rules(patch.applied_to(self.rules.as_ref().clone())),
-            AccessChange::CreateUser(name, _) if self.users.contains_key(&name) => {
+            AccessChange::SetRules(rules) => self.set_rules(rules, level),
+            AccessChange::PatchRules(patch) => self.set_rules(patch.applied_to(self.rules.as_ref().clone()), level),
+            AccessChange::CreateUser(name, _) if self.user(&name).is_some() => {
                 Err(Refused::exists(format!("the broker has a user {name:?} already")))
             }
-            AccessChange::CreateUser(name, user) => self.put_user(name, user),
+            AccessChange::CreateUser(name, user) => self.put_user(name, user, level),
             AccessChange::UpdateUser(name, hash, topics) => {
                 let old = self.existing_user(&name)?.clone();
-                self.put_user(name, User { hash: hash.or(old.hash), topics: topics.unwrap_or(old.topics) })
+                let user = User::new(hash.or(old.hash), topics.unwrap_or(old.topics));
+                self.put_user(name, user, level)
             }
-            AccessChange::PutUsers(users) => {
-                users.into_iter().try_fold(false, |restricts, (name, user)| Ok(self.put_user(name, user)? || restricts))
-            }
-            AccessChange::DeleteUser(name) => self.delete_user(&name).map(|()| true),
-            AccessChange::List(part) => self.change_list(part),
+            AccessChange::PutUsers(users) => users
+                .into_iter()
+                .try_fold(false, |restricts, (name, user)| Ok(self.put_user(name, user, level)? || restricts)),
+            AccessChange::DeleteUser(name) => self.delete_user(name, level).map(|()| true),
+            AccessChange::List(part) => self.change_list(part, level, now),
             AccessChange::RemoveLists(url) => self.remove_lists(url.as_deref()).map(|()| false),
         }
     }
 
-    fn set_rules(&mut self, rules: AccessRules) -> Result<bool, Refused> {
-        let anonymous = rules.anonymous.as_ref().map(|it| &it.topics);
-        rules.user_topics.iter().chain(&rules.certificate_topics).chain(anonymous).try_for_each(check_topics)?;
+    fn set_rules(&mut self, rules: AccessRules, level: Level) -> Result<bool, Refused> {
+        rules.check(level)?;
+        if !rules.certificates_are_users {
+            self.forget_deleted_users();
+        }
         let (old, versions) = (&self.rules, &mut self.versions);
         let switches = |it: &AccessRules| (it.certificates_are_users, it.admits_version_1, it.trusts_proxy);
         for (version, has_changed) in [
@@ -172,8 +199,9 @@ impl BrokerAccess {
     }
 }
 
-fn check_topics(topics: &TopicRules) -> Result<(), Refused> {
-    topics.check().map_err(|why| Refused::invalid(why.to_string()))
+fn check_topics(topics: &TopicRules, level: Level) -> Result<(), Refused> {
+    let bounds = if level >= Level::EXACT_ACCESS { RuleBounds::LATEST } else { RuleBounds::FIRST };
+    topics.check_within(bounds).map_err(|why| Refused::invalid(why.to_string()))
 }
 
 impl State {
@@ -192,7 +220,7 @@ impl State {
 pub(super) fn run(state: &mut State, cx: Cx, broker: BrokerId, change: &AccessChange) -> Answer {
     let record = brokers::existing(state, broker)?.as_ref().clone();
     let mut access = state.access.get(&broker).cloned().unwrap_or_default();
-    let restricts = access.apply(change.clone())?;
+    let restricts = access.apply(change.clone(), state.level, cx.at)?;
     check_share(state, (broker, &access), &users::SHARED, |it| it.user_bytes)?;
     check_share(state, (broker, &access), &revocation_lists::SHARED, BrokerAccess::revoked_count)?;
     state.access.insert(broker, access);
@@ -217,9 +245,10 @@ fn check_share(
 }
 
 /// Takes a change from a backup. Shares are not checked, because they depend on the order in which tenants came.
-pub(super) fn restore(state: &mut State, broker: BrokerId, change: &AccessChange) {
+pub(super) fn restore(state: &mut State, cx: Cx, broker: BrokerId, change: &AccessChange) {
     let mut access = state.access.get(&broker).cloned().unwrap_or_default();
-    if state.broker(broker).is_some() && access.apply(change.clone()).is_ok() {
+    // A restore begins at a lower level than the backup had.
+    if state.broker(broker).is_some() && access.apply(change.clone(), Level::LATEST, cx.at).is_ok() {
         state.access.insert(broker, access);
     }
 }
@@ -236,11 +265,13 @@ pub(super) fn entries(
         part.push(AccessChange::SetRules(access.rules.as_ref().clone()));
         part.extend(access.lists.iter().flat_map(|list| list.parts(None)).map(AccessChange::List));
     }
-    let users = Vec::from_iter(state.users_after(broker, after.as_deref().unwrap_or_default()).take(USERS_IN_PART));
-    part.extend(users.iter().map(|&(name, user)| AccessChange::CreateUser(name.clone(), user.clone())));
-    let next = match users.get(USERS_IN_PART - 1) {
-        Some(&(last, _)) => Some((broker, Some(last.clone()))),
-        None => brokers.next().map(|(next, _)| (*next, None)),
-    };
-    Some((broker, part, next))
+    let mut bytes = 0;
+    for ((name, user), count) in access.all_after(after.as_deref().unwrap_or_default()).zip(1..) {
+        part.push(AccessChange::CreateUser(name.clone(), user.clone()));
+        bytes += user.bytes(name);
+        if count >= USERS_IN_PART || bytes >= BYTES_IN_PART {
+            return Some((broker, part, Some((broker, Some(name.clone())))));
+        }
+    }
+    Some((broker, part, brokers.next().map(|(next, _)| (*next, None))))
 }

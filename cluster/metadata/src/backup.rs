@@ -305,7 +305,7 @@ pub(super) fn restore(state: &mut State, cx: Cx, entries: &[Entry]) -> Answer {
             Entry::Push(push) => pushes::restore(state, push),
             Entry::Ingest(entry) => ingests::restore(state, entry),
             Entry::Hub(hub) => hubs::restore(state, hub),
-            Entry::Access(broker, change) => access::restore(state, *broker, change),
+            Entry::Access(broker, change) => access::restore(state, cx, *broker, change),
             Entry::Link(link) => links::restore(state, link),
             Entry::Queue(queue) => queues::restore(state, cx, queue),
         }

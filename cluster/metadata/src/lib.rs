@@ -58,7 +58,7 @@ mod tokens;
 mod trust;
 
 pub use access::revocation_lists::{ListHead, ListPart, MAX_LISTED_CERTIFICATES, MAX_REVOCATION_LISTS, RevocationList};
-pub use access::users::User;
+pub use access::users::{MAX_USERS, User};
 pub use access::{AccessChange, AccessPatch, AccessRules, AccessVersions, Anonymous};
 pub use accounts::{Account, MAX_ACCOUNTS};
 pub use administration::Administer;

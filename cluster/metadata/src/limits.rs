@@ -161,6 +161,8 @@ by_name::limits! {
         pub queued_bytes: u64,
         /// Whether an MQTT 5 client that exceeds `receive_maximum` is disconnected. If not, it is slowed down.
         pub strict_receive_maximum: bool,
+        /// Whether the name of a user or an anonymous client replaces the client ID that it has sent.
+        pub username_replaces_client_id: bool,
     }
 }
 
@@ -242,6 +244,7 @@ impl BrokerLimits {
             "client_events" => Level::CLIENT_EVENTS,
             "queue_full" | "queue_age_s" | "queued_messages" | "queued_bytes" => Level::REPLICATED_QUEUES,
             "strict_receive_maximum" => Level::STRICT_RECEIVE_MAXIMUM,
+            "username_replaces_client_id" => Level::EXACT_ACCESS,
             _ => Level::FIRST,
         }
     }
@@ -287,6 +290,7 @@ impl BrokerLimits {
             queued_messages: 0,
             queued_bytes: 0,
             strict_receive_maximum: false,
+            username_replaces_client_id: false,
         }
     }
 

@@ -105,3 +105,17 @@ fn a_member_of_a_shared_subscription_must_be_allowed_every_message() {
     assert!(may_subscribe(&acl, "#") && acl.hides("b") && may_subscribe(&acl, "$share/g/a/+/data"));
     assert!(!may_subscribe(&acl, "$share/g/a/1/+") && !may_subscribe(&acl, "$share/g/b"));
 }
+
+#[test]
+fn one_filter_allows_the_dollar_topics_of_applications() {
+    let all = vec![DOLLAR_TOPICS.to_owned()];
+    let rules = TopicRules { publish: all.clone(), subscribe: all.clone(), deny: vec!["$aws/secret".into()] };
+    let acl = rules.acl(&Variables::of("c"));
+    let topics = ["$aws/things", "$", "$aws/secret", "plain", "$SYS/broker/uptime", "$dropped/a", "$queue/jobs"];
+    for may in [Acl::may_publish, Acl::may_receive, may_subscribe] {
+        assert_eq!(topics.map(|topic| may(&acl, topic)), [true, true, false, false, false, false, false]);
+    }
+    assert!(may_subscribe(&acl, "$share/g/$iot/#") && !may_subscribe(&acl, "#"));
+    assert!(rules.check().is_ok() && rules.check_within(RuleBounds::FIRST).is_err());
+    assert!(TopicRules { deny: all, ..TopicRules::default() }.check().is_err());
+}

@@ -1,8 +1,11 @@
 //! Certificate revocation lists. A list can be larger than a command, so commands carry its changes in parts.
 
+use std::cmp::Ordering;
+
 use imbl::OrdSet;
 use rookery_base::clock::UnixMillis;
 use rookery_base::ids::BrokerId;
+use rookery_base::level::Level;
 use serde::{Deserialize, Serialize};
 
 use super::BrokerAccess;
@@ -34,6 +37,10 @@ pub struct ListHead {
     pub next_update: Option<UnixMillis>,
     /// Whether an authority of the broker has signed it.
     pub is_verified: bool,
+    /// Its CRL number, big-endian and without leading zeros. Empty: it has none.
+    pub number: Vec<u8>,
+    /// When the cluster got it, if `issued` was in the future then.
+    pub received: Option<UnixMillis>,
 }
 
 /// A list.
@@ -60,9 +67,43 @@ impl ListHead {
     pub fn is_same_list(&self, other: &Self) -> bool {
         (&self.url, self.series) == (&other.url, other.series)
     }
+
+    /// Whether this edition was issued before or after `stored`. `Equal` if neither numbers nor dates tell.
+    pub fn order(&self, stored: &Self, now: UnixMillis) -> Ordering {
+        if !self.number.is_empty() && !stored.number.is_empty() && self.number != stored.number {
+            return (self.number.len(), &self.number).cmp(&(stored.number.len(), &stored.number));
+        }
+        if self.received.is_some() {
+            return Ordering::Equal;
+        }
+        match stored.received {
+            Some(received) if self.issued > received => Ordering::Greater,
+            Some(_) => Ordering::Equal,
+            // Earlier releases did not record when a list was received.
+            None if stored.issued > now => Ordering::Equal,
+            None => self.issued.cmp(&stored.issued),
+        }
+    }
 }
 
 impl RevocationList {
+    /// What to store when `edition` of this list arrives. `None` if it is older. An edition that is not known to be later
+    /// can only add certificates.
+    pub fn followed_by(&self, edition: &Self, now: UnixMillis) -> Option<Self> {
+        match edition.head.order(&self.head, now) {
+            Ordering::Less => None,
+            Ordering::Greater => Some(edition.clone()),
+            Ordering::Equal => {
+                let revoked = self.revoked.clone().union(edition.revoked.clone());
+                let is_complete = revoked.len() == edition.revoked.len();
+                let adds = revoked.len() > self.revoked.len();
+                // A wrong date that brings nothing new must not displace a correct one.
+                let replaces = if edition.head.received.is_some() { adds } else { is_complete };
+                Some(Self { head: if replaces { edition.head.clone() } else { self.head.clone() }, revoked })
+            }
+        }
+    }
+
     /// The changes that turn `stored` into this list. None if they are equal.
     pub fn parts(&self, stored: Option<&Self>) -> Vec<ListPart> {
         let old = stored.map(|it| it.revoked.clone()).unwrap_or_default();
@@ -87,6 +128,8 @@ impl BrokerAccess {
     pub(super) fn change_list(
         &mut self,
         ListPart { head, added, removed, is_refresh }: ListPart,
+        level: Level,
+        now: UnixMillis,
     ) -> Result<bool, Refused> {
         if is_refresh {
             self.check_has_url(&head.url)?;
@@ -96,7 +139,12 @@ impl BrokerAccess {
             self.lists.len() - 1
         });
         let list = &mut self.lists[at];
-        if head.issued < list.head.issued {
+        let is_older = if level >= Level::EXACT_ACCESS {
+            head.order(&list.head, now).is_lt()
+        } else {
+            head.issued < list.head.issued
+        };
+        if is_older {
             return Err(Refused::precondition(format!("the broker has a later revocation list of {}", head.issuer)));
         }
         list.head = head;

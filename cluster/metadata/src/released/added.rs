@@ -10,8 +10,9 @@ pub(super) const ADDED: &[(Release, &[(&str, &str)])] =
     &[(Release([0, 2, 0]), IN_0_2_0), (Release([0, 3, 0]), IN_0_3_0)];
 
 const IN_0_3_0: &[(&str, &str)] = &[
-    ("BrokerLimits", "strict_receive_maximum"),
+    ("BrokerLimits", "strict_receive_maximum username_replaces_client_id"),
     ("ClusterSettings", "closes_on_transient"),
+    ("ListHead", "number received"),
     ("Maintenance", "CountAgain StopCounting"),
     ("NamedQueue", "options updates"),
     ("QueueChange", "Update"),
@@ -19,6 +20,7 @@ const IN_0_3_0: &[(&str, &str)] = &[
     ("QueueChange::Update", "broker name patch"),
     ("QueueOptions", "ack_timeout_s is_replay_only max_deliveries retries_on_error when_full"),
     ("QueuePatch", "ack_timeout_s is_replay_only keep_s max_deliveries partition_bytes retries_on_error when_full"),
+    ("User", "is_deleted"),
 ];
 
 const IN_0_2_0: &[(&str, &str)] = &[

@@ -10,6 +10,9 @@ use super::PkiError;
 use super::chains::{fingerprint, millis, parse_all};
 use super::clients::authorities;
 
+/// Maximum size of a CRL number (RFC 5280 §5.2.3).
+const MAX_NUMBER_BYTES: usize = 20;
+
 /// A revocation list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Crl {
@@ -17,6 +20,8 @@ pub struct Crl {
     pub issuer: String,
     /// The same in all editions of one list. An issuer may have several lists, for several keys or groups of certificates.
     pub series: u128,
+    /// Its CRL number, big-endian and without leading zeros. Empty: it has none.
+    pub number: Vec<u8>,
     /// When it was issued.
     pub issued: UnixMillis,
     /// When its issuer means to replace it.
@@ -67,6 +72,11 @@ fn read(der: &[u8], trusted: &[X509Certificate<'_>]) -> Result<Crl, PkiError> {
     Ok(Crl {
         issuer: issuer.to_string().chars().take(256).collect(),
         series: fingerprint(issuer, &Vec::from_iter(scope)),
+        number: list
+            .crl_number()
+            .map(|it| it.to_bytes_be())
+            .filter(|it| it.len() <= MAX_NUMBER_BYTES)
+            .unwrap_or_default(),
         issued: millis(list.last_update()),
         next_update: list.next_update().map(millis),
         is_verified,

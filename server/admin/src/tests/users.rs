@@ -5,6 +5,7 @@ use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer, IsCa, KeyIdMethod, KeyPair,
     RevokedCertParams, date_time_ymd,
 };
+use rookery_base::clock::SystemClock;
 use rookery_edge::outbound::testing::to_loopback;
 use rookery_edge::revocation_lists::refresh;
 use serde_json::{Value, json};
@@ -47,7 +48,11 @@ fn authority() -> CertifiedIssuer<'static, KeyPair> {
 
 /// The list of this day revokes as many certificates.
 fn list(by: &CertifiedIssuer<'_, KeyPair>, day: u8) -> Vec<u8> {
-    let at = date_time_ymd(2020, 1, day);
+    dated_list(by, 2020, day)
+}
+
+fn dated_list(by: &CertifiedIssuer<'_, KeyPair>, year: i32, day: u8) -> Vec<u8> {
+    let at = date_time_ymd(year, 1, day);
     let revoked = |n: u64| RevokedCertParams {
         serial_number: n.into(),
         revocation_time: at,
@@ -56,7 +61,7 @@ fn list(by: &CertifiedIssuer<'_, KeyPair>, day: u8) -> Vec<u8> {
     };
     let params = CertificateRevocationListParams {
         this_update: at,
-        next_update: date_time_ymd(2021, 1, 1),
+        next_update: date_time_ymd(year + 1, 1, 1),
         crl_number: u64::from(day).into(),
         issuing_distribution_point: None,
         revoked_certs: (1..=day.into()).map(revoked).collect(),
@@ -75,11 +80,21 @@ async fn a_list_at_a_url_is_replaced_only_by_a_later_one_of_the_authority() {
     server.spawn(async move { axum::serve(listener, router).await });
     world.done(ask(Method::PATCH, &path(""), json!({"client_ca": own.pem()}))).await;
     assert_eq!(world.done(ask(Method::POST, &path("/crls"), json!({"url": url}))).await["crls"][0]["revoked"], 1);
-    for next in [list(&own, 3), list(&own, 2), list(&authority(), 4), b"<html>".to_vec()] {
+    let broker = world.metadata.view().find_broker("demo", "hello").unwrap().id;
+    for (next, revoked) in [
+        (list(&own, 3), 3),
+        (list(&own, 2), 3),
+        (list(&authority(), 4), 3),
+        (b"<html>".to_vec(), 3),
+        (dated_list(&own, 2999, 4), 4),
+        (list(&own, 5), 5),
+        (dated_list(&own, 2999, 4), 5),
+        (dated_list(&own, 1990, 6), 6),
+        (list(&own, 5), 6),
+    ] {
         publish.send_replace(next);
-        refresh(to_loopback(), world.metadata.clone(), world.metadata.view().find_broker("demo", "hello").unwrap().id)
-            .await;
+        refresh(to_loopback(), world.metadata.clone(), Arc::new(SystemClock), broker).await;
         let lists = world.done(get(&path("/access"))).await["crls"].take();
-        assert_eq!((&lists[0]["revoked"], &lists[1]), (&json!(3), &Value::Null));
+        assert_eq!((&lists[0]["revoked"], &lists[1]), (&json!(revoked), &Value::Null));
     }
 }

@@ -105,7 +105,7 @@ impl Admission {
 
     /// Fetches key sets and revocation lists again while this node leads the metadata. Runs until it is dropped.
     pub async fn keep_fresh(self: Arc<Self>, consensus: SharedConsensus) {
-        let lists = keep_lists_fresh(&self.outbound, &self.metadata, consensus.clone());
+        let lists = keep_lists_fresh(&self.outbound, &self.metadata, &self.clock, consensus.clone());
         tokio::join!(self.logins.key_sets.clone().keep_fresh(consensus), lists);
     }
 

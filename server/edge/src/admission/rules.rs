@@ -44,6 +44,19 @@ pub(super) fn shown(
     }
 }
 
+/// The client ID of a user or an anonymous client with this name.
+pub(super) fn client_id_of_user(
+    state: &State,
+    broker: BrokerId,
+    name: &str,
+    request: &AuthRequest,
+    now: UnixMillis,
+) -> Result<ClientId, Denied> {
+    let replaces = state.broker(broker).is_some_and(|it| it.settings.limits.username_replaces_client_id);
+    let wanted = if replaces && !name.is_empty() { name } else { &request.client_id };
+    chosen_client_id(wanted, "", now, &SystemRng)
+}
+
 /// Admits a client whose token or password is good, if its client ID and its certificate are good too.
 pub(super) fn admit_verified(
     state: &State,
@@ -56,7 +69,10 @@ pub(super) fn admit_verified(
         "" if request.is_http => chosen_client_id(&[prefix, name].concat(), prefix, now, &SystemRng),
         sent => chosen_client_id(sent, prefix, now, &SystemRng),
     })?;
-    check_client_id(request, &verified.client_id)?;
+    let is_user = matches!(verified.principal, Principal::User(_) | Principal::Anonymous(_));
+    if !is_user {
+        check_client_id(request, &verified.client_id)?;
+    }
     let certified = match state.auth_type(verified.broker) {
         AuthType::Token | AuthType::Either => return admit(state, verified, None),
         // It has a token, and connected without the broker's host name.
@@ -65,9 +81,7 @@ pub(super) fn admit_verified(
     };
     let name = &certified.certificate.name;
     // A fleet of users often shares one certificate.
-    if !matches!(verified.principal, Principal::User(_) | Principal::Anonymous(_))
-        && ![&verified.client_id, verified.name()].contains(&name)
-    {
+    if !is_user && ![&verified.client_id, verified.name()].contains(&name) {
         return Err(Denied::OtherClient);
     }
     let values = Variables { certificate: Some(name), ..Variables::named(&verified.client_id, verified.name()) };
@@ -84,12 +98,16 @@ pub(super) fn admit_certified(
 ) -> Result<Admitted, Denied> {
     let certified = shown(state, broker, request, now)?;
     let (name, is_user) = (&certified.certificate.name, state.access_rules(broker).certificates_are_users);
-    let (client_id, ids) = match is_user {
-        true => (chosen_client_id(&request.client_id, "", now, &SystemRng)?, ClientIds::ChosenBy(name.clone())),
-        false => (name.clone(), ClientIds::One),
+    let (client_id, ids) = if is_user {
+        (client_id_of_user(state, broker, name, request, now)?, ClientIds::ChosenBy(name.clone()))
+    } else {
+        check_client_id(request, name)?;
+        (name.clone(), ClientIds::One)
     };
-    check_client_id(request, &client_id)?;
-    // Otherwise, to delete a user would give its certificate all topics.
+    if state.is_user_deleted(broker, name) {
+        return Err(Denied::User("the certificate names a user that was deleted"));
+    }
+    // Otherwise a certificate with any name would have all topics.
     let has_filters = state.access_rules(broker).user_topics.is_some() || certified.has_bounds(state, broker);
     if is_user && !has_filters && state.user(broker, name).is_none() {
         return Err(Denied::User("the certificate names no user of the broker, and no topics are set for others"));

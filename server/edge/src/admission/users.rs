@@ -6,7 +6,6 @@ use std::sync::Arc;
 use rookery_base::clock::{SharedClock, UnixMillis};
 use rookery_base::ids::BrokerId;
 use rookery_base::quota::{Limits, Permit, Quota};
-use rookery_base::rng::SystemRng;
 use rookery_base::topics::mix;
 use rookery_broker::Mail;
 use rookery_broker::core::AuthRequest;
@@ -15,8 +14,8 @@ use rookery_metadata::{AuthType, State};
 use super::Admission;
 use super::checks::{Check, kib_of};
 use super::hashing::Hashing;
-use super::rules::shown;
-use crate::auth::{Denied, GoodPasswords, PasswordHash, Verified, anonymous, chosen_client_id, user};
+use super::rules::{client_id_of_user, shown};
+use crate::auth::{Denied, GoodPasswords, PasswordHash, Verified, anonymous, user};
 use crate::logins::TURN;
 
 /// KiB of the CONNECTs that wait for a slow hash. A usual one counts as one.
@@ -59,7 +58,7 @@ impl Admission {
     ) -> Result<Verified, Denied> {
         let (name, password) =
             (request.user_name.as_deref().unwrap_or_default(), request.password.as_deref().unwrap_or_default());
-        let client_id = || chosen_client_id(&request.client_id, "", now, &SystemRng);
+        let client_id = || client_id_of_user(state, broker, name, request, now);
         let has_login = state.login(broker).is_some();
         let is_anonymous = !request.is_http
             && state.access_rules(broker).anonymous.as_ref().is_some_and(|rules| {

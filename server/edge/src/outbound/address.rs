@@ -20,6 +20,11 @@ pub(super) fn check(address: IpAddr, allowed: &[Network]) -> Result<(), &'static
     special.map_or(Ok(()), Err)
 }
 
+/// Whether nodes connect to `address` without `outbound.allow`.
+pub fn is_public(address: IpAddr) -> bool {
+    check(address, &[]).is_ok()
+}
+
 /// Whether the node's settings name `address`.
 pub(super) fn is_allowed(address: IpAddr, allowed: &[Network]) -> bool {
     allowed.iter().any(|network| network.contains(address.to_canonical()))

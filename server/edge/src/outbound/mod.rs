@@ -24,6 +24,7 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+pub use address::is_public;
 use body::Body;
 use bytes::Bytes;
 pub use error::OutboundError;

@@ -1,7 +1,7 @@
 //! Actions on a broker's rules for users, anonymous clients and certificates.
 
-use rookery_base::topics::{TopicRules, Variables};
-use rookery_edge::revocation_lists::{authority_of, changes, fetch_lists, read_lists};
+use rookery_base::topics::{DOLLAR_TOPICS, TopicRules, Variables};
+use rookery_edge::revocation_lists::{Source, authority_of, changes, fetch_lists, read_lists};
 use rookery_metadata::{AccessChange, AccessPatch, Anonymous, CommandBody, RevocationList};
 use rookery_proto::admin::{self, BrokerAccess};
 
@@ -49,8 +49,9 @@ pub async fn add_crl(call: Call, r: admin::AddCrlRequest) -> ApiResult<BrokerAcc
         caller.check_url("url", url)?;
         fetch_lists(&caller.outbound, state, broker, url).await
     };
+    let lists = lists.map_err(ApiError::invalid)?;
     let mut commands =
-        changes(state, broker, &lists.map_err(ApiError::invalid)?, false).map_err(ApiError::precondition)?;
+        changes(state, broker, &lists, Source::Added, caller.clock.wall()).map_err(ApiError::precondition)?;
     // Even if nothing has changed, the reply must wait until every node has the lists.
     let last =
         commands.pop().unwrap_or_else(|| CommandBody::Access(broker, AccessChange::PatchRules(<_>::default()).into()));
@@ -74,7 +75,9 @@ async fn apply(caller: &Writer, target: &BrokerRef, change: AccessChange) -> Api
 fn anonymous(topics: Option<Option<TopicRules>>, any_name: Option<bool>) -> ApiResult<Option<Option<Anonymous>>> {
     match topics {
         Some(Some(topics)) => {
-            if let Some(filter) = topics.filters().find(|it| Variables::of("x").resolve(it).is_err()) {
+            if let Some(filter) =
+                topics.filters().find(|it| *it != DOLLAR_TOPICS && Variables::of("x").resolve(it).is_err())
+            {
                 return Err(ApiError::invalid(format!(
                     "filter {filter:?}: an anonymous client has only ${{clientid}}"
                 )));

@@ -13,7 +13,7 @@ use crate::api::{Access, ApiError, ApiResult, Call, Caller, Listed, Writer};
 
 /// Most users in one request or answer.
 pub const USERS_PER_CALL: usize = 1000;
-/// A command is full with so many [`User::bytes`]. The largest user still fits behind them.
+/// Maximum [`User::bytes`] in a command. A larger user gets a command of its own.
 const COMMAND_BYTES: usize = 32 << 10;
 
 pub async fn create(call: Call, r: admin::CreateUserRequest) -> ApiResult<admin::User> {
@@ -21,7 +21,7 @@ pub async fn create(call: Call, r: admin::CreateUserRequest) -> ApiResult<admin:
     User::default().check(&r.name)?;
     let about = |it: &Caller| it.about_broker(&of).setting("name", Some(&r.name));
     let caller = call.change(Access::USER, "create user", &r.request_id, about).await?;
-    let user = User { hash: new_hash(&caller, &r.password, &r.hash)?, topics: topics.map(Arc::new) };
+    let user = User::new(new_hash(&caller, &r.password, &r.hash)?, topics.map(Arc::new));
     shown(&apply(&caller, &of, AccessChange::CreateUser(r.name.as_str().into(), user)).await?, &of, &r.name)
 }
 
@@ -46,15 +46,15 @@ pub async fn import(call: Call, r: admin::ImportUsersRequest) -> ApiResult<()> {
     let (broker, users) = (caller.broker(&of)?.id, r.users.iter().map(checked).collect::<ApiResult<Vec<_>>>()?);
     let (mut part, mut bytes) = (Vec::new(), 0);
     for (name, mut user) in users.into_iter().filter(|_| !caller.is_retry()) {
-        if bytes >= COMMAND_BYTES {
+        if r.keep_topics && user.topics.is_none() {
+            user.topics = caller.state.user(broker, &name).and_then(|old| old.topics.clone());
+        }
+        if !part.is_empty() && bytes + user.bytes(&name) > COMMAND_BYTES {
             // Only the last part has the request's ID, so that a retry stores what an interrupted try has left.
             caller
                 .write_part(CommandBody::Access(broker, AccessChange::PutUsers(std::mem::take(&mut part)).into()))
                 .await?;
             bytes = 0;
-        }
-        if r.keep_topics && user.topics.is_none() {
-            user.topics = caller.state.user(broker, &name).and_then(|old| old.topics.clone());
         }
         bytes += user.bytes(&name);
         part.push((name, user));
@@ -88,7 +88,7 @@ pub async fn delete(call: Call, r: admin::UserRequest) -> ApiResult<()> {
 /// The record of an imported user. The command line checks all users with it before it sends the first.
 pub fn checked(admin::ImportedUser { name, hash, topics }: &admin::ImportedUser) -> ApiResult<(Arc<str>, User)> {
     let parse = || -> ApiResult<User> {
-        let user = User { hash: given_hash(hash)?, topics: topics.clone().map(topic_rules).transpose()?.map(Arc::new) };
+        let user = User::new(given_hash(hash)?, topics.clone().map(topic_rules).transpose()?.map(Arc::new));
         user.check(name)?;
         Ok(user)
     };
@@ -120,7 +120,7 @@ fn shown(caller: &Caller, of: &BrokerRef, name: &str) -> ApiResult<admin::User> 
     found.ok_or_else(|| ApiError::not_found(format!("the broker has no user {name:?}")))
 }
 
-fn message(name: &str, User { hash, topics }: &User) -> admin::User {
+fn message(name: &str, User { hash, topics, .. }: &User) -> admin::User {
     let algorithm = algorithm_of_hash(hash.as_deref().unwrap_or_default()).to_owned();
     admin::User { name: name.to_owned(), algorithm, topics: topics.as_deref().map(topics_message) }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use rookery_base::ids::{BrokerId, LogIndex};
 use rookery_edge::auth::new_authority;
-use rookery_edge::revocation_lists::{changes, read_lists};
+use rookery_edge::revocation_lists::{Source, changes, read_lists};
 use rookery_metadata::{
     AuthType, ClientAuthPatch, ClientAuthority, ClientIdIn, CommandBody, RevocationList, State, TrustCommand,
 };
@@ -91,14 +91,10 @@ impl AuthChange {
         let authority = match self.authority {
             None => None,
             Some(NewAuthority::Own) => Some(own_authority(&now, broker)?),
-            Some(NewAuthority::Uploaded(certificates, mut lists)) => {
-                // The file of an authority may have a list that was replaced since.
-                let stored = now.state.revocation_lists(broker);
-                lists.retain(|it| {
-                    !stored.iter().any(|old| old.head.is_same_list(&it.head) && old.head.issued > it.head.issued)
-                });
+            Some(NewAuthority::Uploaded(certificates, lists)) => {
+                let commands = changes(&now.state, broker, &lists, Source::WithAuthority, caller.clock.wall());
                 // First, so that no revoked certificate is admitted meanwhile.
-                for command in changes(&now.state, broker, &lists, false).map_err(ApiError::precondition)? {
+                for command in commands.map_err(ApiError::precondition)? {
                     caller.write_more(None, command).await?;
                 }
                 Some(ClientAuthority { certificates, ..ClientAuthority::default() })
