@@ -13,7 +13,7 @@ const PER_CALL: u32 = 1000;
 pub(crate) const MAX_REPLY_BYTES: usize = 1 << 30;
 
 /// The part of a list to show.
-#[derive(Clone, Debug, Args)]
+#[derive(Clone, Debug, Default, Args)]
 pub(crate) struct Paging {
     /// Maximum number of rows. Default: all.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]

@@ -1,11 +1,17 @@
 //! mosquitto's ACL file.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rookery_admin::api::filters::topic_rules;
+use rookery_base::topics::{DOLLAR_TOPICS, rule_intersection};
 use rookery_proto::admin::Topics;
 
 use super::conf::{Line, first_word};
+
+/// Together, these filters match every topic of a mosquitto.
+pub const ALL_TOPICS: [&str; 3] = ["#", DOLLAR_TOPICS, "$SYS/#"];
+/// mosquitto, too, lets clients publish only these topics below `$SYS`.
+const BRIDGE_STATES: &str = "$SYS/broker/connection/+/state";
 
 /// The rights in such a file.
 #[derive(Debug, Default)]
@@ -19,7 +25,8 @@ pub struct Rights {
 impl Rights {
     /// Without an ACL file, everybody may do everything.
     pub fn all() -> Self {
-        let all = Topics { publish: vec!["#".into()], subscribe: vec!["#".into(), "$SYS/#".into()], deny: Vec::new() };
+        let publish = ALL_TOPICS.into_iter().filter_map(writable).collect();
+        let all = Topics { publish, subscribe: ALL_TOPICS.map(str::to_owned).into(), deny: Vec::new() };
         Self { anonymous: all.clone(), patterns: all, users: BTreeMap::new() }
     }
 
@@ -30,12 +37,19 @@ impl Rights {
             match (line.key(), user) {
                 (_, _) if line.value().is_empty() => return Err(line.says("a user name or a topic is missing")),
                 ("user", _) => user = Some(line.value()),
+                // mosquitto then refuses the clients without a name, for which these topics are.
+                ("topic", None) if is_id_the_name => {}
                 ("topic", None) => add(&mut rights.anonymous, rule(line, left_out)?),
                 ("topic", Some(user)) => add(rights.users.entry(user.to_owned()).or_default(), rule(line, left_out)?),
+                ("pattern", _) if is_id_the_name => {
+                    let with = |from, to| Line { text: line.text.replace(from, to), ..line.clone() };
+                    // A user's name is proven, even if the broker later lets it choose its ID.
+                    add(&mut rights.patterns, rule(&with("%c", "%u"), left_out)?);
+                    // The name of an anonymous client is known only as its client ID.
+                    add(&mut rights.anonymous, rule(&with("%u", "%c"), &mut Vec::new())?);
+                }
                 ("pattern", _) => {
-                    // Rookery does not replace the client ID, so that would be the client's choice.
-                    let pinned = Line { text: line.text.replace("%c", "%u"), ..line.clone() };
-                    let rule = rule(if is_id_the_name { &pinned } else { line }, left_out)?;
+                    let rule = rule(line, left_out)?;
                     if !line.value().contains("%u") {
                         add(&mut rights.anonymous, rule.clone());
                     }
@@ -44,6 +58,7 @@ impl Rights {
                 _ => return Err(line.says("a line of an ACL file begins with user, topic or pattern")),
             }
         }
+        rights.users.values_mut().chain([&mut rights.anonymous, &mut rights.patterns]).for_each(remove_duplicates);
         Ok(rights)
     }
 }
@@ -59,14 +74,18 @@ fn rule(line: &Line, left_out: &mut Vec<String>) -> Result<Topics, String> {
     } else {
         topic.to_owned()
     };
-    // mosquitto, too, lets clients publish only the state of a bridge below $SYS.
-    let is_writable = !topic.starts_with("$SYS/") || topic.starts_with("$SYS/broker/connection/");
-    let [publish, subscribe, deny] =
-        [access.contains("write") && is_writable, access.contains("read"), access == "deny"]
-            .map(|has| Vec::from_iter(has.then(|| filter.clone())));
-    let rule = Topics { publish, subscribe, deny };
+    let mut rule = Topics::default();
+    if access.contains("write") {
+        rule.publish.extend(writable(&filter));
+    }
+    if access.contains("read") {
+        rule.subscribe.push(filter);
+    } else if access == "deny" {
+        rule.deny.push(filter);
+    }
     let fault = match topic_rules(rule.clone()) {
         _ if topic.contains("${") => "Rookery would take ${ for a variable".to_owned(),
+        _ if topic == DOLLAR_TOPICS => "this is not a topic filter".to_owned(),
         Ok(_) => return Ok(rule),
         Err(why) => why.to_string(),
     };
@@ -75,6 +94,22 @@ fn rule(line: &Line, left_out: &mut Vec<String>) -> Result<Topics, String> {
     }
     left_out.push(line.says(fault));
     Ok(Topics::default())
+}
+
+/// The part of a filter that clients can publish to.
+pub fn writable(filter: &str) -> Option<String> {
+    if filter.split('/').next() == Some("$SYS") {
+        rule_intersection(filter, BRIDGE_STATES)
+    } else {
+        Some(filter.to_owned())
+    }
+}
+
+fn remove_duplicates(topics: &mut Topics) {
+    for filters in [&mut topics.publish, &mut topics.subscribe, &mut topics.deny] {
+        let mut seen = BTreeSet::new();
+        filters.retain(|filter| seen.insert(filter.clone()));
+    }
 }
 
 fn add(to: &mut Topics, Topics { publish, subscribe, deny }: Topics) {

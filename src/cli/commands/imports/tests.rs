@@ -1,7 +1,10 @@
 //! Plans for configurations in memory.
 
 use proptest::prelude::*;
+use rookery_edge::auth::PasswordHash;
+use serde_json::json;
 
+use super::Choices;
 use super::conf::Files;
 use super::plan::Plan;
 
@@ -20,20 +23,25 @@ impl Files for Given<'_> {
 }
 
 fn plan(conf: &str, acl: &str) -> Result<Plan, String> {
+    plan_with(conf, acl, &Choices::default())
+}
+
+fn ignoring(names: &[&str]) -> Choices {
+    Choices { ignore: names.iter().map(ToString::to_string).collect(), ..Choices::default() }
+}
+
+fn plan_with(conf: &str, acl: &str, choices: &Choices) -> Result<Plan, String> {
     let included = [("d/1.conf", "password_file pw\r\nacl_file\tacl\r\n"), ("d/README", "Read me!")];
-    Plan::read(
-        &Given(&[[("conf", conf), ("acl", acl), ("pw", ANN)].as_slice(), &included].concat()),
-        "conf",
-        &<_>::default(),
-    )
+    Plan::read(&Given(&[[("conf", conf), ("acl", acl), ("pw", ANN)].as_slice(), &included].concat()), "conf", choices)
 }
 
 #[test]
 fn a_plan_says_what_it_makes_and_what_it_leaves_out() {
-    let conf = "include_dir d\nallow_anonymous true\nmax_qos 1\nconnection To_HQ\naddress hq\nremote_clientid site\n\
-                topic # both 2 a/ \"\"\ntopic b\ntopic \"\" in 0 x y\nlistener 1";
+    let conf = "include_dir d\nallow_anonymous true\nconnection To_HQ\naddress hq\nremote_clientid site\n\
+                topic # both 2 a/ \"\"\ntopic b\ntopic \"\" in 0 x y\nlistener 1\nmax_qos 1";
     let acl = "topic read news\nuser ann\ntopic $SYS/#\ntopic deny my topic\npattern write %u/%c\npattern read %c\nuser bob\ntopic b";
-    let plan = plan(conf, acl).unwrap();
+    let mut plan = plan(conf, acl).unwrap();
+    assert!(plan.makes.remove(4).contains("max_qos=1"));
     assert_eq!(
         plan.makes,
         [
@@ -41,21 +49,24 @@ fn a_plan_says_what_it_makes_and_what_it_leaves_out() {
             "ACL for all users: publish ${username}/${clientid}; subscribe ${clientid}",
             "anonymous clients: subscribe news, ${clientid}",
             "forbidden messages are dropped, and their clients stay connected",
-            "limit max_qos=1",
             "link to-hq-1: a/# both, mqtt://hq:1883, MQTT 5.0, client ID site",
             "link to-hq-2: b out, mqtt://hq:1883, MQTT 5.0, client ID site-2",
         ]
     );
     assert_eq!(
-        plan.left_out[..3],
+        plan.left_out[..2],
         [
-            "the topics of user \"bob\", who has no password",
-            "conf, line 9: a bridge needs a pattern, and prefixes that end with a slash",
-            "conf, line 10: listener: the broker is served on all listeners of the nodes",
+            "the topics of users without a password: bob",
+            "conf, line 8: a bridge needs a pattern, and prefixes that end with a slash",
         ]
     );
+    assert_eq!(plan.needs[0], r#"listeners.mqtt = ["[::]:1"]"#);
+    assert!(plan.needs.last().unwrap().starts_with("outbound.allow with the address of hq"));
     let own = plan.users[0].topics.clone().unwrap();
-    assert_eq!([own.publish, own.subscribe, own.deny], [vec![], vec!["$SYS/#"], vec!["my topic"]]);
+    assert_eq!(
+        [own.publish, own.subscribe, own.deny],
+        [vec!["$SYS/broker/connection/+/state"], vec!["$SYS/#"], vec!["my topic"]]
+    );
 }
 
 #[test]
@@ -64,8 +75,13 @@ fn what_would_give_clients_more_rights_is_refused() {
         ("include_dir d", "topic deny a/#/b", "acl, line 1: "),
         ("include_dir d", "user ann\ntopic Deny a", "acl, line 2: the access must be"),
         ("password_file pw\nacl_file gone", "", "cannot read gone"),
-        ("password_file acl", "ann:secret", "acl, line 1: the password is not hashed"),
-        ("per_listener_settings true\nlistener 1\nallow_anonymous true\nlistener 2", "", "the listeners 1, 2 differ"),
+        ("password_file pw\nacl_flie acl", "", "conf, line 2: acl_flie: this option is unknown"),
+        ("password_file pw\nclientid_prefixes secure-", "", "conf, line 2: clientid_prefixes: "),
+        ("password_file pw\nglobal_plugin /lib/go-auth.so\nauth_opt_x y", "", "conf, line 2: go-auth: this plugin"),
+        ("password_file pw\nplugin_load a mosquitto_acl_file.so\nlistener 1", "", "conf, line 2: no listener has"),
+        ("include_dir d\nlistener 1\nmount_point a/", "topic #", "conf, line 3: mount_point: "),
+        ("allow_anonymous true\nlistener 1\npsk_hint x", "", "no listener can be imported"),
+        ("per_listener_settings true\nlistener 1\nallow_anonymous true\nlistener 2", "", "the listeners differ"),
         ("include_dir d\nlistener 1\nrequire_certificate true\nlistener 2", "", "the listeners differ"),
         (ANN, "", "conf, line 1: this is not an option"),
         ("", "", "conf has no users"),
@@ -73,12 +89,106 @@ fn what_would_give_clients_more_rights_is_refused() {
         let said = plan(conf, acl).unwrap_err();
         assert!(said.starts_with(why), "{said}");
     }
-    for guard in ["", "listener 1 ::1", "listener 0 /run/mqtt", "listener 1\npsk_hint x"] {
+    for guard in ["", "listener 1 ::1", "listener 0 /run/mqtt", "listener 1 10.0.0.1", "port 1\nbind_interface wg0"] {
         assert!(plan(&format!("allow_anonymous true\n{guard}"), "").unwrap().access.no_anonymous_topics, "{guard}");
     }
     let pinned = plan("include_dir d\nuse_username_as_clientid true", "pattern write %c").unwrap();
     assert_eq!(pinned.access.user_topics.unwrap().publish, ["${username}"]);
-    assert_eq!(plan("password_file pw\nplugin rights.so", "").unwrap().access.user_topics, Some(<_>::default()));
+    let conf = "password_file pw\nplugin /lib/log.so\nclientid_prefixes a";
+    assert!(plan(conf, "").unwrap_err().ends_with("--ignore clientid_prefixes --ignore log"));
+    assert!(plan_with(conf, "", &ignoring(&["clientid_prefixes", "log"])).is_ok());
+}
+
+#[test]
+fn the_plugins_and_listener_options_of_2_1_are_carried_over() {
+    let conf = "allow_anonymous true\nplugin_load users /lib/mosquitto_password_file.so\nplugin_opt_password_file pw\n\
+                plugin_load rights C:\\Program Files\\mosquitto_acl_file.dll\nplugin_opt_acl_file acl\n\
+                listener 1884 127.0.0.1\n\
+                listener 1883\nlistener_allow_anonymous false\nplugin_use users\nplugin_use rights";
+    let plan = plan(conf, "user ann\ntopic read a").unwrap();
+    assert!(plan.access.no_anonymous_topics && plan.access.user_topics == Some(<_>::default()));
+    assert_eq!(plan.users[0].topics.as_ref().unwrap().subscribe, ["a"]);
+    assert!(plan.left_out[0].starts_with("listener 1884, which has its own rules"), "{:?}", plan.left_out);
+}
+
+#[test]
+fn an_included_file_does_not_continue_a_listener() {
+    let said = plan("per_listener_settings true\nlistener 8883\nallow_anonymous true\ninclude_dir d", "").unwrap_err();
+    assert!(said.contains("1883 has passwords in pw, the ACL in acl; 8883 has anonymous clients, no ACL"), "{said}");
+}
+
+#[test]
+fn limits_are_those_of_mosquitto_even_where_it_has_none() {
+    for (options, limit, value) in [
+        ("", "packet_bytes", "16777216"),
+        ("", "session_expiry_max_s", "4294967295"),
+        ("", "subscriptions_per_client", "0"),
+        ("message_size_limit 100000\nmax_packet_size 200000", "packet_bytes", "104096"),
+        ("max_packet_size 100", "packet_bytes", "8192"),
+        ("max_queued_messages 0", "queue_messages", "4294967295"),
+        ("max_inflight_messages 0", "inflight_maximum", "65535"),
+        ("persistent_client_expiration 2w", "session_expiry_max_s", "1209600"),
+        ("retain_available false", "retain", "off"),
+        ("listener 1\nmax_connections 5\nlistener 2\nmax_connections 7", "connections_per_node", "12"),
+        ("listener 1\nmax_connections 5\nlistener 2\nmax_connections -1", "connections_per_node", "0"),
+        ("use_username_as_clientid true", "username_replaces_client_id", "on"),
+    ] {
+        assert_eq!(plan(&format!("password_file pw\n{options}"), "").unwrap().limits[limit], value, "{options}");
+    }
+    for wrong in ["max_qos 3", "max_keepalive 70000", "max_queued_bytes 1M"] {
+        assert!(plan(&format!("password_file pw\n{wrong}"), "").is_err(), "{wrong}");
+    }
+}
+
+#[test]
+fn a_bridge_that_the_cluster_would_refuse_stops_the_plan() {
+    let many = String::from_iter((0..17).map(|n| format!("connection c{n}\naddress a\ntopic t\n")));
+    for (conf, why) in [
+        (many.as_str(), "at most 16"),
+        ("connection c\naddress a\ntopic t\nbridge_cafile pw", "bridge_cafile: "),
+        ("connection c\naddress ${HOST}\ntopic t", "HOST:PORT"),
+    ] {
+        let said = plan(conf, "").unwrap_err();
+        assert!(said.contains(why), "{said}");
+    }
+}
+
+#[test]
+fn a_plain_password_is_imported_only_on_request() {
+    let file = format!("bob:secret\n{ANN}\nno colon");
+    let skipped = plan("password_file acl", &file).unwrap();
+    assert!(skipped.users.len() == 1 && !format!("{skipped:?}").contains("secret"));
+    let taken = plan_with("password_file acl", &file, &Choices { plain_passwords: true, ..Choices::default() });
+    assert!(PasswordHash::parse(&taken.unwrap().users[1].hash).unwrap().verifies(b"secret"));
+}
+
+#[test]
+fn the_roles_of_dynamic_security_become_the_acls_of_users() {
+    let conf = "listener 1\nallow_anonymous true\nplugin mosquitto_dynamic_security.so\nplugin_opt_config_file acl";
+    let entry = |kind, topic, allow| json!({"acltype": kind, "topic": topic, "allow": allow});
+    let file = json!({
+        "defaultACLAccess": {"publishClientSend": false, "publishClientReceive": true, "subscribe": false},
+        "clients": [
+            {"username": "ann", "clientid": "a1", "password": "AAAAAAAAAAAAAAAAAAAAAA==", "salt": "c2FsdA==",
+             "iterations": 101, "roles": [{"rolename": "wide"}, {"rolename": "x-first", "priority": 1}]},
+            {"username": "bob", "Disabled": true, "encoded_password": &ANN[4..], "roles": [{"rolename": "wide"}]},
+        ],
+        "groups": [{"groupname": "all", "roles": [{"rolename": "own"}], "clients": [{"username": "ann"}]}],
+        "roles": [
+            {"rolename": "wide", "acls": [entry("publishClientSend", "a/#", true)]},
+            {"rolename": "x-first", "acls": [entry("publishClientSend", "+/safe", false)]},
+            {"rolename": "own", "acls": [entry("subscribePattern", "%u/%c", true), entry("subscribeLiteral", "b", true)]},
+        ],
+        "anonymousGroup": "all",
+    })
+    .to_string();
+    assert!(plan(conf, &file).unwrap_err().ends_with("--ignore clientid"));
+    let plan = plan_with(conf, &file, &ignoring(&["clientid"])).unwrap();
+    let own = plan.users[0].topics.clone().unwrap();
+    assert_eq!([own.publish, own.subscribe, own.deny], [vec!["a/#"], vec!["ann/a1", "b"], vec!["a/safe"]]);
+    assert_eq!([&plan.users[0].hash, &plan.users[1].hash], [&ANN[4..], ""]);
+    assert_eq!(plan.access.anonymous_topics.unwrap().subscribe, ["b"]);
+    assert_eq!((plan.access.user_topics, plan.access.anonymous_any_name), (Some(<_>::default()), Some(false)));
 }
 
 proptest! {
