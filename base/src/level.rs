@@ -69,6 +69,8 @@ impl Level {
     pub const REVISIONS: Level = Level(13);
     /// One identity cannot use up the sessions of its broker, and shards queue only what a session may read.
     pub const IDENTITY_SHARES: Level = Level(14);
+    /// A link has many rules, which can be changed, and options.
+    pub const LINK_RULES: Level = Level(14);
     /// A QoS 0 publish on the topic of its client's will takes the same path as the will.
     pub const BIRTH_MESSAGES: Level = Level(14);
     /// ACLs may be longer and have `$#`, and a user name can replace the client ID. A deleted user's certificate is

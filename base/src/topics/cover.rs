@@ -32,7 +32,7 @@ pub fn covers(outer: &str, inner: &ParsedFilter<'_>) -> bool {
 }
 
 /// Whether some topic name may match both of these valid filters.
-pub(super) fn overlap(one: &str, other: &str) -> bool {
+pub fn overlap(one: &str, other: &str) -> bool {
     if one.starts_with('$') != other.starts_with('$') {
         return false;
     }

@@ -13,7 +13,7 @@ mod share;
 mod variables;
 
 pub use acl::{Acl, BadAcl, MAX_ACL_FILTERS, RuleBounds, TopicRules, bridge_of_state_topic};
-pub use cover::covers;
+pub use cover::{covers, overlap};
 pub use dollar::{DOLLAR_TOPICS, rule_intersection};
 pub use grammar::{
     MAX_FILTER_LEVELS, MAX_TOPIC_BYTES, ParsedFilter, TopicError, matches, validate_filter, validate_topic,

@@ -19,7 +19,7 @@ use rookery_shard::worker_api::{FiringWill, Owner};
 
 pub(super) use self::held::{Asked, Author, Held, HeldMessages};
 use super::dropped::Missed;
-use super::publish::{can_refuse, publish_in};
+use super::publish::{can_refuse, publish_in, refusal_for};
 use super::{Attempt, Core, DropReason, Effect, View};
 use crate::mqtt::codec::{PublishRef, ReasonCode};
 use crate::mqtt::session::{Ending, Message};
@@ -156,6 +156,7 @@ impl Core {
             Author::Client { ack: None, .. } => {}
             Author::Client { conn, ack: Some(ack) } => {
                 let Some(client) = self.clients.active(conn) else { return };
+                let why = refusal_for(client, why);
                 // After an acknowledgement without the reason, the client would not repeat the message.
                 if !can_refuse(client, why) && why != DROPPED {
                     client.session_mut().abandon(ack);

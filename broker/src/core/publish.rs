@@ -18,6 +18,7 @@ use super::gates::Waiting;
 use super::keys::FOR_TICK;
 use super::read::{Fault, Taken};
 use super::routes::Blocked;
+use super::view::RETAINED_FULL;
 use super::{Attempt, ConnKey, Core, DropReason};
 use crate::mqtt::codec::{
     Forwardable, MAX_PACKET, PacketId, PublishRef, QoS, ReasonCode, Sender, Version, decode_publish, split,
@@ -34,6 +35,16 @@ pub(super) fn can_refuse(client: &Client, why: Ending) -> bool {
     // A link sends such a message again, and its later ones must not overtake it.
     let is_repeated = client.session().is_link() && !why.reason.refuses_for_good();
     client.session().version == Version::V5 && why != STUCK && !is_repeated
+}
+
+/// The refusal for a client's acknowledgement. A link waits and tries again after 0x97, but a full store of retained
+/// messages may stay full for ever.
+pub(super) fn refusal_for(client: &Client, why: Ending) -> Ending {
+    if client.session().is_link() && why == RETAINED_FULL {
+        Ending::with(ReasonCode::TOPIC_NAME_INVALID, why.what)
+    } else {
+        why
+    }
 }
 
 fn forwarded(client: &Client) -> Forwarded {
@@ -212,6 +223,7 @@ impl Core {
             }
             return Ok(Taken::Yes);
         }
+        let why = refusal_for(client, why);
         let Some(packet_id) = publish.packet_id.filter(|_| can_refuse(client, why)) else { return Err(why.into()) };
         let ack = client.session().acks.next_number();
         client.session_mut().acks.push(packet_id, publish.qos, why.reason, 0, now);

@@ -285,6 +285,9 @@ pub struct Certificate {
 pub(super) const DISK_FULL: Ending =
     Ending::with(ReasonCode::QUOTA_EXCEEDED, "a disk that must store this message is nearly full");
 
+pub(super) const RETAINED_FULL: Ending =
+    Ending::with(ReasonCode::QUOTA_EXCEEDED, "the broker has reached its limit of retained messages");
+
 /// Why a retained message is not kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unkept {
@@ -304,10 +307,7 @@ impl Unkept {
     /// The counter for the message, and the answer to the publisher.
     pub(super) fn outcome(self) -> (DropReason, Ending) {
         match self {
-            Self::LimitReached => {
-                let what = "the broker has reached its limit of retained messages";
-                (DropReason::RetainedFull, Ending::with(ReasonCode::QUOTA_EXCEEDED, what))
-            }
+            Self::LimitReached => (DropReason::RetainedFull, RETAINED_FULL),
             Self::DiskFull => (DropReason::DiskFull, DISK_FULL),
         }
     }

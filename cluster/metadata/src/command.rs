@@ -265,7 +265,7 @@ impl CommandBody {
             Self::Hub(_) => Level::INGESTS_AND_HUBS,
             Self::Queue(change) => change.level(),
             Self::Access(..) => Level::IDENTITIES,
-            Self::Link(_) => Level::LINKS,
+            Self::Link(change) => change.level(),
             Self::Maintenance(Maintenance::StopCounting(_) | Maintenance::CountAgain(_)) => {
                 Level::RETAINED_WITHOUT_DEAD
             }

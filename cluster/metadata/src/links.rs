@@ -1,18 +1,21 @@
 //! Links, which carry messages between two brokers.
 
+mod rules;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
 use rookery_base::clock::UnixMillis;
 use rookery_base::ids::{BrokerId, ClientId, LinkId};
-use rookery_base::topics::{QueueFilter, validate_topic};
+use rookery_base::level::Level;
+use rookery_base::topics::validate_topic;
 use serde::{Deserialize, Serialize};
 
+pub use self::rules::{Direction, LinkRule, Side};
 use super::apply::{Answer, Cx, time_of_change};
 use super::brokers::{self, Broker};
 use super::names::Name;
 use super::outcome::{Outcome, Refused};
-use super::pushes::check_filter;
 use super::shares::SharedLimit;
 use super::state::State;
 
@@ -20,8 +23,16 @@ use super::state::State;
 const MAX_OF_BROKER: usize = 16;
 /// A link buffers a few packets for each of its two connections, so this also bounds a node's memory.
 const SHARED: SharedLimit = SharedLimit { what: "links", account: 64, cluster: 256 };
-/// Longest prefix, bytes.
-const MAX_PREFIX_BYTES: usize = 256;
+/// Most rules of a link. A message may be matched against all of them.
+const MAX_RULES: usize = 128;
+/// Maximum size of a link's texts, in bytes. With its former filters, the link fits into one command of a restore.
+const MAX_BYTES: usize = 40 << 10;
+/// Maximum size of a link's former filters, in bytes. The oldest ones are forgotten.
+const MAX_FORMER_BYTES: usize = 4 << 10;
+/// What a text takes in a record besides its bytes, at most.
+const TEXT_OVERHEAD: usize = 4;
+/// Maximum size of the state topic, in bytes.
+const MAX_STATE_TOPIC_BYTES: usize = 1024;
 
 /// A link.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,8 +43,8 @@ pub struct Link {
     pub broker: BrokerId,
     /// Unique in that broker.
     pub name: Name,
-    /// What it carries. That never changes.
-    pub traffic: LinkTraffic,
+    /// See [`Link::rules`].
+    pub first_rule: LinkRule,
     /// The other broker.
     pub remote: Remote,
     /// Whether its messages wait.
@@ -42,32 +53,32 @@ pub struct Link {
     pub created_on: UnixMillis,
     /// When it was last changed.
     pub modified_on: UnixMillis,
+    /// See [`Link::rules`].
+    pub further_rules: Vec<LinkRule>,
+    pub options: LinkOptions,
+    /// Filters of earlier rules, newest first. The link's sessions may still be subscribed to them.
+    pub former_filters: Vec<(Side, String)>,
 }
 
-/// What a link carries.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LinkTraffic {
-    /// Selects topics by their part after the prefix.
-    pub filter: String,
-    /// Which way.
-    pub direction: Direction,
-    /// How the topics begin at the link's own broker. Empty, or ends with a slash.
-    pub local_prefix: String,
-    /// The same at the other broker.
-    pub remote_prefix: String,
-    /// The QoS with which messages of QoS 1 and 2 travel: 1 or 2.
-    pub qos: u8,
+/// What a link does besides carrying messages.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LinkOptions {
+    /// Whether it copies the retained messages that its rules match, after each connect.
+    pub copies_retained: bool,
+    /// See [`Link::state_topic`].
+    pub state_topic: String,
+    /// Whether only the link's own broker gets its state.
+    pub is_state_local: bool,
 }
 
-/// Which way a link carries messages.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Direction {
-    /// To the other broker.
-    Out,
-    /// From the other broker.
-    In,
-    /// Both ways.
-    Both,
+/// A change of a link. `None` keeps the value.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LinkPatch {
+    pub rules: Option<Vec<LinkRule>>,
+    pub remote: Option<Remote>,
+    pub copies_retained: Option<bool>,
+    pub state_topic: Option<String>,
+    pub is_state_local: Option<bool>,
 }
 
 /// The other broker of a link.
@@ -96,6 +107,18 @@ pub struct RemoteServer {
     pub certificate: String,
     /// Its password and the key of its certificate, encrypted.
     pub secrets: Bytes,
+    /// Whether the link speaks MQTT 3.1.1 if the server has no MQTT 5.
+    pub falls_back: bool,
+    /// The protocol name for TLS.
+    pub alpn: String,
+    /// Whether a CONNECT of MQTT 3.1.1 never says that its client is a bridge.
+    pub omits_bridge_bit: bool,
+}
+
+impl RemoteServer {
+    fn has_later_fields(&self) -> bool {
+        self.falls_back || !self.alpn.is_empty() || self.omits_bridge_bit
+    }
 }
 
 /// A change of links.
@@ -105,8 +128,10 @@ pub enum LinkChange {
         id: LinkId,
         broker: BrokerId,
         name: Name,
-        traffic: LinkTraffic,
+        first_rule: LinkRule,
         remote: Remote,
+        further_rules: Vec<LinkRule>,
+        options: LinkOptions,
     },
     /// By its ID, because the secrets are encrypted for that link.
     SetServer {
@@ -130,9 +155,91 @@ pub enum LinkChange {
         old: Bytes,
         new: Bytes,
     },
+    Update {
+        broker: BrokerId,
+        id: LinkId,
+        patch: LinkPatch,
+    },
+}
+
+impl LinkChange {
+    /// See [`CommandBody::level`](crate::CommandBody::level).
+    pub(super) fn level(&self) -> Level {
+        let is_later = match self {
+            Self::Create { remote, further_rules, options, .. } => {
+                !further_rules.is_empty()
+                    || *options != LinkOptions::default()
+                    || matches!(remote, Remote::Server(server) if server.has_later_fields())
+            }
+            Self::SetServer { server, .. } => server.has_later_fields(),
+            Self::Update { .. } => true,
+            Self::SetPaused { .. } | Self::Delete { .. } | Self::Reseal { .. } => false,
+        };
+        if is_later { Level::LINK_RULES } else { Level::LINKS }
+    }
 }
 
 impl Link {
+    /// Its rules. The first one that matches a message gives the message its topic at the destination.
+    pub fn rules(&self) -> impl Iterator<Item = &LinkRule> {
+        std::iter::once(&self.first_rule).chain(&self.further_rules)
+    }
+
+    /// The broker at `side`, if it is in this cluster.
+    pub fn broker_at(&self, side: Side) -> Option<BrokerId> {
+        match (side, &self.remote) {
+            (Side::Local, _) => Some(self.broker),
+            (Side::Remote, Remote::Broker(other)) => Some(*other),
+            (Side::Remote, Remote::Server(_)) => None,
+        }
+    }
+
+    /// The topic at `side` that says whether the link is connected.
+    pub fn state_topic(&self, side: Side) -> Option<String> {
+        let LinkOptions { state_topic, is_state_local, .. } = &self.options;
+        if state_topic.is_empty() || *is_state_local && side == Side::Remote {
+            return None;
+        }
+        let client = self.server().map_or(self.name.as_str(), |server| &server.client_id);
+        Some(state_topic.replace("${clientid}", client))
+    }
+
+    /// The client ID of the session in its own broker that keeps its dead letters.
+    pub fn dead_letter_session(&self) -> ClientId {
+        self.id.client_id(&format!("{}.dead", self.name))
+    }
+
+    fn bytes(&self) -> usize {
+        let rules = self.rules().flat_map(|it| [&it.filter, &it.local_prefix, &it.remote_prefix]);
+        let server = self.server().into_iter();
+        let server = server.flat_map(|it| [&it.url, &it.client_id, &it.user_name, &it.ca, &it.certificate, &it.alpn]);
+        let texts = rules.chain(server).chain([&self.options.state_topic]);
+        texts.map(|text| text.len() + TEXT_OVERHEAD).sum::<usize>() + self.server().map_or(0, |it| it.secrets.len())
+    }
+
+    fn filters(&self) -> Vec<(Side, String)> {
+        let at = |side| self.rules().filter_map(move |rule| Some((side, rule.source_filter(side)?)));
+        Side::BOTH.into_iter().flat_map(at).collect()
+    }
+
+    fn set_rules(&mut self, mut rules: Vec<LinkRule>) -> Result<(), Refused> {
+        if rules.is_empty() {
+            return Err(invalid("rules: a link needs at least one"));
+        }
+        let mut former = [self.filters(), std::mem::take(&mut self.former_filters)].concat();
+        self.first_rule = rules.remove(0);
+        self.further_rules = rules;
+        let current = self.filters();
+        let mut bytes = 0;
+        former.retain(|it| !current.contains(it));
+        former.retain(|(_, filter)| {
+            bytes += filter.len() + TEXT_OVERHEAD;
+            bytes <= MAX_FORMER_BYTES
+        });
+        self.former_filters = former;
+        Ok(())
+    }
+
     /// The client ID of its sessions in this cluster.
     pub fn client_id(&self) -> ClientId {
         self.id.client_id(self.name.as_str())
@@ -178,10 +285,22 @@ impl State {
 pub(super) fn run(state: &mut State, cx: Cx, change: &LinkChange) -> Answer {
     let changed = |old: &Link| Link { modified_on: time_of_change(state, cx, old.modified_on), ..old.clone() };
     match change.clone() {
-        LinkChange::Create { id, broker, name, traffic, remote } => {
-            let link = Link { id, broker, name, traffic, remote, paused: false, created_on: cx.at, modified_on: cx.at };
-            check_traffic(&link.traffic, check_room(state, &link)?)?;
-            check_remote(state, &link)?;
+        LinkChange::Create { id, broker, name, first_rule, remote, further_rules, options } => {
+            let link = Link {
+                id,
+                broker,
+                name,
+                first_rule,
+                remote,
+                paused: false,
+                created_on: cx.at,
+                modified_on: cx.at,
+                further_rules,
+                options,
+                former_filters: Vec::new(),
+            };
+            check_rules(state, &link, check_room(state, &link)?)?;
+            check_rest(state, &link)?;
             let held = state.links().map(|other| (state.namespace_holder(other.broker), 1));
             SHARED.check_share(state, (state.namespace_holder(broker), 1), state.links.len(), held)?;
             store(state, link);
@@ -190,7 +309,23 @@ pub(super) fn run(state: &mut State, cx: Cx, change: &LinkChange) -> Answer {
             let old = state.link(broker, id).ok_or_else(|| Refused::not_found("the link was deleted".to_owned()))?;
             old.server().ok_or_else(|| invalid("a link to a broker of this cluster has no URL"))?;
             let link = Link { remote: Remote::Server(server), ..changed(old) };
-            check_remote(state, &link)?;
+            check_rest(state, &link)?;
+            store(state, link);
+        }
+        LinkChange::Update { broker, id, patch } => {
+            let old = state.link(broker, id).ok_or_else(|| Refused::not_found("the link was deleted".to_owned()))?;
+            let mut link = changed(old);
+            if let Some(rules) = patch.rules {
+                link.set_rules(rules)?;
+                check_rules(state, &link, brokers::existing(state, broker)?)?;
+            }
+            link.remote = patch.remote.unwrap_or(link.remote);
+            link.options = LinkOptions {
+                copies_retained: patch.copies_retained.unwrap_or(link.options.copies_retained),
+                state_topic: patch.state_topic.unwrap_or(link.options.state_topic),
+                is_state_local: patch.is_state_local.unwrap_or(link.options.is_state_local),
+            };
+            check_rest(state, &link)?;
             store(state, link);
         }
         LinkChange::SetPaused { broker, name, paused } => {
@@ -249,44 +384,52 @@ fn check_room<'a>(state: &'a State, link: &Link) -> Result<&'a Arc<Broker>, Refu
     }
 }
 
-fn check_traffic(traffic: &LinkTraffic, broker: &Broker) -> Result<(), Refused> {
-    let LinkTraffic { filter, direction, local_prefix, remote_prefix, qos } = traffic;
-    check_filter("a link", filter, &broker.settings.limits)?;
-    for (field, prefix) in [("local_prefix", local_prefix), ("remote_prefix", remote_prefix)] {
-        let is_valid = prefix.ends_with('/') && prefix.len() <= MAX_PREFIX_BYTES && validate_topic(prefix).is_ok();
-        if !is_valid && !prefix.is_empty() || prefix.contains("${") {
-            let why = format!(
-                "it must end with a slash, and have no wildcard, no variable, and at most {MAX_PREFIX_BYTES} bytes"
-            );
-            return Err(Refused::invalid(format!("{field}: {why}")));
-        }
-        if prefix.starts_with("$share/") || QueueFilter::parse(&format!("{prefix}{filter}")).is_some() {
-            return Err(Refused::invalid(format!("{field}: a link reads no shared subscription and no named queue")));
-        }
+fn check_rules(state: &State, link: &Link, broker: &Broker) -> Result<(), Refused> {
+    if state.level < Level::LINK_RULES {
+        return link.first_rule.check_as_0_2_0(&broker.settings.limits);
     }
-    match () {
-        () if filter.starts_with('$') => Err(invalid("filter: put a first level that begins with $ into a prefix")),
-        () if local_prefix.starts_with('$') && *direction != Direction::Out => Err(not_published("local_prefix")),
-        () if !(1..=2).contains(qos) => Err(invalid("qos: it must be 1 or 2")),
-        () => Ok(()),
+    if link.rules().count() > MAX_RULES {
+        return Err(Refused::limit(format!("a link has at most {MAX_RULES} rules")));
     }
+    link.rules().try_for_each(|rule| rule.check(&broker.settings.limits))
 }
 
-fn not_published(field: &str) -> Refused {
-    Refused::invalid(format!("{field}: a link cannot publish to topics that begin with $"))
+/// Checks what depends on the other broker, and the options.
+fn check_rest(state: &State, link: &Link) -> Result<(), Refused> {
+    check_remote(state, link)?;
+    if state.level >= Level::LINK_RULES && link.bytes() > MAX_BYTES {
+        return Err(Refused::limit(format!("the rules and credentials of a link have at most {MAX_BYTES} bytes")));
+    }
+    match link.state_topic(Side::Local) {
+        None if link.options.is_state_local => Err(invalid("state_local_only: the link has no state topic")),
+        Some(topic)
+            if topic.len() > MAX_STATE_TOPIC_BYTES || topic.contains("${") || validate_topic(&topic).is_err() =>
+        {
+            Err(Refused::invalid(format!(
+                "state_topic: it must have at most {MAX_STATE_TOPIC_BYTES} bytes, no wildcard, and no variable but \
+                 ${{clientid}}"
+            )))
+        }
+        Some(topic) if rules::is_reserved(&topic) => Err(invalid("state_topic: only the broker publishes there")),
+        _ => Ok(()),
+    }
 }
 
 fn check_remote(state: &State, link: &Link) -> Result<(), Refused> {
-    let LinkTraffic { direction, remote_prefix, .. } = &link.traffic;
+    let is_old = state.level < Level::LINK_RULES;
+    let LinkRule { direction, remote_prefix, .. } = &link.first_rule;
     let server = match &link.remote {
         Remote::Broker(other) if *other == link.broker => return Err(invalid("a link needs two different brokers")),
-        Remote::Broker(_) if remote_prefix.starts_with('$') && *direction != Direction::In => {
-            return Err(not_published("remote_prefix"));
+        Remote::Broker(_) if is_old && remote_prefix.starts_with('$') && *direction != Direction::In => {
+            return Err(rules::not_published("remote_prefix"));
         }
-        Remote::Broker(other) => return brokers::existing(state, *other).map(drop),
+        Remote::Broker(other) => {
+            link.rules().try_for_each(|rule| rule.check_destination(Side::Remote))?;
+            return brokers::existing(state, *other).map(drop);
+        }
         Remote::Server(server) => server,
     };
-    if server.is_mqtt_311 && *direction == Direction::Both {
+    if is_old && server.is_mqtt_311 && *direction == Direction::Both {
         return Err(invalid(
             "direction: with MQTT 3.1.1 a link would get its own messages back; make two links with different topics",
         ));

@@ -2080,10 +2080,29 @@ pub struct RetryDeadLettersReply {
     #[prost(bool, tag = "3")]
     pub full: bool,
 }
+/// Which messages a link carries, and which way.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LinkRule {
+    /// Selects topics by their part after the prefix. If it is empty, the prefixes are whole topics.
+    #[prost(string, tag = "1")]
+    pub filter: ::prost::alloc::string::String,
+    /// "out", "in" or "both". Empty: out.
+    #[prost(string, tag = "2")]
+    pub direction: ::prost::alloc::string::String,
+    /// How the topics begin at this broker, and at the other one.
+    #[prost(string, tag = "3")]
+    pub local_prefix: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub remote_prefix: ::prost::alloc::string::String,
+    /// With 2, messages of QoS 1 and 2 arrive once; with 1, at least once; with 0, only while the link is connected. Absent: 2.
+    #[prost(uint32, optional, tag = "5")]
+    pub qos: ::core::option::Option<u32>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Link {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
+    /// The filter, the direction, the prefixes and the QoS are those of the first rule.
     #[prost(string, tag = "2")]
     pub filter: ::prost::alloc::string::String,
     /// "out", "in" or "both".
@@ -2137,8 +2156,33 @@ pub struct Link {
     pub created_on: ::prost::alloc::string::String,
     #[prost(string, tag = "22")]
     pub modified_on: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "23")]
+    pub rules: ::prost::alloc::vec::Vec<LinkRule>,
+    #[prost(bool, tag = "24")]
+    pub copy_retained: bool,
+    #[prost(string, tag = "25")]
+    pub state_topic: ::prost::alloc::string::String,
+    #[prost(bool, tag = "26")]
+    pub state_local_only: bool,
+    /// Whether it speaks MQTT 3.1.1 if the server has no MQTT 5. `mqtt_version` is the version in use.
+    #[prost(bool, tag = "27")]
+    pub mqtt_fallback: bool,
+    #[prost(string, tag = "28")]
+    pub alpn: ::prost::alloc::string::String,
+    #[prost(bool, tag = "29")]
+    pub no_bridge_bit: bool,
+    /// Rejected messages that are kept, and the client ID of the session in the owning broker that has them.
+    #[prost(uint64, tag = "30")]
+    pub dead_letters: u64,
+    #[prost(string, tag = "31")]
+    pub dead_letter_session: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "32")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// NAMESPACE/BROKER of the broker that owns it. Its ID if the caller cannot see that broker.
+    #[prost(string, tag = "33")]
+    pub owner: ::prost::alloc::string::String,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CreateLinkRequest {
     /// Name or ID.
     #[prost(string, tag = "1")]
@@ -2148,13 +2192,13 @@ pub struct CreateLinkRequest {
     pub broker: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
     pub name: ::prost::alloc::string::String,
-    /// Selects topics by their part after the prefix.
+    /// The fields from `filter` to `qos` are a single rule, in place of `rules`.
     #[prost(string, tag = "4")]
     pub filter: ::prost::alloc::string::String,
     /// "out", "in" or "both". Empty: out.
     #[prost(string, tag = "5")]
     pub direction: ::prost::alloc::string::String,
-    /// How the topics begin at this broker, and at the other one. Each is empty, or ends with a slash.
+    /// How the topics begin at this broker, and at the other one.
     #[prost(string, tag = "6")]
     pub local_prefix: ::prost::alloc::string::String,
     #[prost(string, tag = "7")]
@@ -2172,7 +2216,7 @@ pub struct CreateLinkRequest {
     /// mqtts://, wss://, mqtt:// or ws://, with the host and the port.
     #[prost(string, tag = "16")]
     pub url: ::prost::alloc::string::String,
-    /// "5.0" or "3.1.1". Empty: the link keeps its version, and a new one has 5.0.
+    /// "5.0", "3.1.1", or "auto", which falls back from the first to the second. Empty: auto.
     #[prost(string, tag = "17")]
     pub mqtt_version: ::prost::alloc::string::String,
     /// Empty: the link keeps the one that it has, or makes one up.
@@ -2191,8 +2235,28 @@ pub struct CreateLinkRequest {
     pub certificate: ::prost::alloc::string::String,
     #[prost(string, tag = "23")]
     pub key: ::prost::alloc::string::String,
+    /// The protocol name for TLS (ALPN). Empty: none.
+    #[prost(string, tag = "24")]
+    pub alpn: ::prost::alloc::string::String,
+    /// With MQTT 3.1.1, do not tell the server that this client is a bridge.
+    #[prost(bool, tag = "25")]
+    pub no_bridge_bit: bool,
+    /// The first rule that matches a message gives it its topic at the destination.
+    #[prost(message, repeated, tag = "26")]
+    pub rules: ::prost::alloc::vec::Vec<LinkRule>,
+    /// After each connect, copy the retained messages that the rules match.
+    #[prost(bool, tag = "27")]
+    pub copy_retained: bool,
+    /// Gets a retained 1 or 0 at both brokers when the link connects or disconnects. ${clientid} stands for its client ID at
+    /// the server. Empty: none.
+    #[prost(string, tag = "28")]
+    pub state_topic: ::prost::alloc::string::String,
+    /// Publish the state only at this broker.
+    #[prost(bool, tag = "29")]
+    pub state_local_only: bool,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+/// What is absent or empty stays as it is. But a URL replaces all credentials, `alpn` and `no_bridge_bit` too.
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UpdateLinkRequest {
     /// Name or ID.
     #[prost(string, tag = "1")]
@@ -2205,7 +2269,7 @@ pub struct UpdateLinkRequest {
     /// mqtts://, wss://, mqtt:// or ws://, with the host and the port.
     #[prost(string, tag = "4")]
     pub url: ::prost::alloc::string::String,
-    /// "5.0" or "3.1.1". Empty: the link keeps its version, and a new one has 5.0.
+    /// "5.0", "3.1.1" or "auto".
     #[prost(string, tag = "5")]
     pub mqtt_version: ::prost::alloc::string::String,
     /// Empty: the link keeps the one that it has, or makes one up.
@@ -2224,8 +2288,27 @@ pub struct UpdateLinkRequest {
     pub certificate: ::prost::alloc::string::String,
     #[prost(string, tag = "11")]
     pub key: ::prost::alloc::string::String,
+    #[prost(string, tag = "12")]
+    pub alpn: ::prost::alloc::string::String,
+    #[prost(bool, tag = "13")]
+    pub no_bridge_bit: bool,
     #[prost(string, tag = "15")]
     pub request_id: ::prost::alloc::string::String,
+    /// In place of a URL: a broker of this cluster.
+    #[prost(string, tag = "16")]
+    pub to_namespace: ::prost::alloc::string::String,
+    #[prost(string, tag = "17")]
+    pub to_broker: ::prost::alloc::string::String,
+    /// Replace all rules.
+    #[prost(message, repeated, tag = "18")]
+    pub rules: ::prost::alloc::vec::Vec<LinkRule>,
+    #[prost(bool, optional, tag = "19")]
+    pub copy_retained: ::core::option::Option<bool>,
+    /// Present and empty: no state is published any more.
+    #[prost(string, optional, tag = "20")]
+    pub state_topic: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(bool, optional, tag = "21")]
+    pub state_local_only: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListLinksRequest {
@@ -2241,6 +2324,9 @@ pub struct ListLinksRequest {
     /// Most rows in the reply; 0: all.
     #[prost(uint32, tag = "4")]
     pub most: u32,
+    /// List the links that other brokers of this cluster have to this one, instead of its own.
+    #[prost(bool, tag = "5")]
+    pub incoming: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListLinksResponse {
@@ -10735,7 +10821,7 @@ pub mod links_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Links: they carry the messages of a filter between a broker and another one, in this cluster or anywhere else.
+    /// Links: they carry the messages of their rules between a broker and another one, in this cluster or anywhere else.
     #[derive(Debug, Clone)]
     pub struct LinksClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -10885,7 +10971,7 @@ pub mod links_client {
                 .insert(GrpcMethod::new("rookery.admin.v1.Links", "Describe"));
             self.inner.unary(req, path, codec).await
         }
-        /// Replaces the URL and all credentials. Messages that wait are kept.
+        /// Changes the rules, the options or the other broker. Messages that wait are kept, if a rule still matches them.
         pub async fn update(
             &mut self,
             request: impl tonic::IntoRequest<super::UpdateLinkRequest>,
@@ -11008,7 +11094,7 @@ pub mod links_server {
             &self,
             request: tonic::Request<super::LinkRequest>,
         ) -> std::result::Result<tonic::Response<super::Link>, tonic::Status>;
-        /// Replaces the URL and all credentials. Messages that wait are kept.
+        /// Changes the rules, the options or the other broker. Messages that wait are kept, if a rule still matches them.
         async fn update(
             &self,
             request: tonic::Request<super::UpdateLinkRequest>,
@@ -11031,7 +11117,7 @@ pub mod links_server {
             tonic::Status,
         >;
     }
-    /// Links: they carry the messages of a filter between a broker and another one, in this cluster or anywhere else.
+    /// Links: they carry the messages of their rules between a broker and another one, in this cluster or anywhere else.
     #[derive(Debug)]
     pub struct LinksServer<T> {
         inner: Arc<T>,

@@ -73,7 +73,7 @@ test("each form does what its command does, and deleting asks first", async () =
     ["Hubs", "hub describe", {}],
   ];
   for (const [title, describe, values] of kinds) {
-    const volatile = /_on$|^(id|client_id|keys|state|nodes?|last_error|lag_ms|\w+_positions)$/;
+    const volatile = /_on$|^(id|client_id|dead_letter_session|keys|state|nodes?|last_error|lag_ms|\w+_positions)$/;
     const stored = async () =>
       JSON.parse(await shell(`rookery ${describe} twin --output json`), (key, it) =>
         volatile.test(key) ? undefined : it,

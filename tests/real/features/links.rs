@@ -71,17 +71,19 @@ async fn gets(client: &mut Client, topic: &str, numbers: Range<u32>) {
 async fn links_in_one_cluster_rename_buffer_and_make_no_loop() {
     let cluster = start(1).await;
     let mut second = subscribed(at_new_broker(&cluster, "second", "--set user_properties=off").await, "#").await;
-    let mut third = subscribed(at_new_broker(&cluster, "third", "--set packet_bytes=8192").await, "#").await;
+    let mut third =
+        subscribed(at_new_broker(&cluster, "third", "--set packet_bytes=8192 --set retained_messages=1").await, "#")
+            .await;
     for (wrong, why) in [
         ("--to hello", "two different brokers"),
         ("--to nothing", "nothing"),
         ("--to second --user me", "either"),
-        ("--to second --remote-prefix a", "end with a slash"),
-        ("--to second --qos 0", "1 or 2"),
+        ("--to second --remote-prefix a", "its filter at the other broker"),
+        ("--to second --qos 3", "0, 1 or 2"),
         ("--to second --direction in --local-prefix $events/", "cannot publish"),
         ("--to mqtts://192.0.2.1", "only to public ones"),
         ("--to mqtt://me:secret@127.0.0.1", "must not contain a user name"),
-        ("--to mqtt://127.0.0.1 --mqtt-version 3.1.1 --direction both", "its own messages"),
+        ("--to mqtt://127.0.0.1 --alpn mqtt", "mqtts://"),
     ] {
         refused(&cluster, &format!("link create a --filter # {wrong}"), why).await;
     }
@@ -111,7 +113,24 @@ async fn links_in_one_cluster_rename_buffer_and_make_no_loop() {
     publisher.publish("t/state", "7", QoS::AtLeastOnce, true).await.expect("is taken");
     gets(&mut third, "site/state", 7..8).await;
     gets(&mut subscribed(third, "site/state").await, "site/state", 7..8).await;
-    shows(&cluster, "b --broker third", "refused", 1).await;
+    publisher.publish("t/no-room", "8", QoS::AtLeastOnce, true).await.expect("is taken");
+    shows(&cluster, "b --broker third", "dead_letters", 2).await;
+    let session = cli(&cluster, "link describe b --broker third").await["dead_letter_session"].take();
+    let letters = format!("backlog list client {} --broker third", session.as_str().expect("a client ID"));
+    let letters = cli(&cluster, &letters).await.to_string();
+    assert!(letters.contains("/site/large") && letters.contains("/site/no-room"), "{letters}");
+    assert_eq!(cli(&cluster, "link list --incoming --broker second").await[1]["owner"], "demo/third");
+
+    // The backlog outlasts a change of the rules and of the destination, and the older retained messages follow it.
+    let mut fourth = subscribed(at_new_broker(&cluster, "fourth", "").await, "#").await;
+    cli(&cluster, "link pause a").await;
+    publish(&mut publisher, "t/1", 0..10).await;
+    cli(&cluster, "link update a --to fourth --filter 1 --local-prefix t/ --rule t/state --copy-retained").await;
+    cli(&cluster, "link resume a").await;
+    gets(&mut fourth, "1", 0..10).await;
+    gets(&mut fourth, "t/state", 7..8).await;
+    let twice = cli(&cluster, "link create d --to fourth --filter t/#").await;
+    assert!(twice["warnings"][0].to_string().contains("second path"), "{twice}");
 
     cli(&cluster, "link delete a").await;
     let is_gone = async || !cli(&cluster, "client list").await.to_string().contains("$link/a/");
@@ -186,14 +205,22 @@ async fn links_to_mosquitto_speak_both_versions_and_outlast_its_restart() {
     cli(&cluster, "link delete new").await;
     cli(&cluster, &format!("link create new --to mqtt://{at} --filter new/# --direction both --client-id c")).await;
     cli(&cluster, &format!("link create up --to mqtt://{at} --filter old/up --mqtt-version 3.1.1 --qos 1")).await;
-    cli(&cluster, &format!("link create down --to mqtt://{at} --filter old/down --mqtt-version 3.1.1 --direction in"))
-        .await;
+    let rules = "--filter old/down --direction both --rule old/down/# --state-topic state";
+    cli(&cluster, &format!("link create down --to mqtt://{at} {rules} --mqtt-version 3.1.1")).await;
     assert_eq!(cli(&cluster, &format!("link update up --to mqtt://{at}")).await["mqtt_version"], "3.1.1");
     let mut here = subscribed(connect(&cluster, 1, &credentials(&cluster)[0]).await, "+/down").await;
+    // Mosquitto closes the connection at this topic.
+    publish(&mut here, "new/line\nbreak", 0..1).await;
+    shows(&cluster, "new", "dead_letters", 1).await;
+    here.publish("new/kept", "0", QoS::AtMostOnce, true).await.expect("is sent");
+    here.settle(crate::dev::DEADLINE).await.expect("is handled");
+    cli(&cluster, "link update new --copy-retained").await;
     for numbers in [0..100, 100..200] {
         for link in ["new", "up", "down"] {
             shows(&cluster, link, "state", "connected").await;
         }
+        gets(&mut subscribed(there().await, "new/kept").await, "new/kept", 0..1).await;
+        gets(&mut subscribed(there().await, "state").await, "state", 1..2).await;
         let mut there = subscribed(there().await, "+/up").await;
         for (up, down) in [("new/up", "new/down"), ("old/up", "old/down")] {
             publish(&mut here, up, numbers.clone()).await;

@@ -8,6 +8,7 @@ use rookery_shard::worker_api::{QueueState, Stretch};
 use rookery_shard::{Delivery, Progress, QueuedMessage, Stop};
 
 use super::feed::{Arrived, Feed};
+use super::internal::POSITION;
 use super::message::Kept;
 use super::unacknowledged::{Source, Stage};
 use super::{DedupKey, Dequeued, Dropped, Ending, Message, OutBuffer, Session};
@@ -43,16 +44,6 @@ pub struct Reading {
     /// Whether messages are traced.
     pub is_traced: bool,
 }
-
-/// The user property that has a message's position in its queue. It is the message's last property.
-pub const POSITION: &str = "rookery-position";
-
-/// The user property in the CONNACK for a hub's task, if its session has a queue in its shard: the session's ID, a dot,
-/// and the epoch of the claim.
-pub const CLAIM: &str = "rookery-claim";
-/// The user property by which a CONNECT says that its client is a link. With the value `2`, the client gets all queued
-/// messages with QoS 2. In CONNACK, it has the broker's ID.
-pub const LINK: &str = "rookery-link";
 
 /// The properties of `message`, and further user properties.
 pub(super) fn with_properties(message: &Message<'_>, further: &[(&str, u64)]) -> Vec<u8> {

@@ -15,7 +15,8 @@ use rookery_shard::worker_api::{ConsumerOrder, Job, JobCredit, JobId};
 
 use self::failures::Answers;
 pub use self::failures::{Departure, JobRules};
-use super::deliver_queued::{POSITION, with_properties};
+use super::deliver_queued::with_properties;
+use super::internal::POSITION;
 use super::message::Kept;
 use super::unacknowledged::{Source, Unacknowledged};
 use super::{Dropped, Ending, Message, OutBuffer, Session};

@@ -4,10 +4,9 @@
 use rookery_base::topics::matches;
 
 use super::Settings;
+pub use super::internal::STAMP as NAME;
 use crate::mqtt::codec::Forwardable;
 
-/// The name of the user property.
-pub const NAME: &str = "rookery-stamp";
 /// The property up to its value.
 const HEAD: &[u8] = b"\x26\x00\x0drookery-stamp";
 

@@ -152,19 +152,42 @@ export function pushPage({ scope, signal }) {
   });
 }
 
+/** @param {Link} link @param {string} to */
+function route({ rules, local_prefix, filter }, to) {
+  const directions = [...new Set(rules.map((rule) => rule.direction))].join();
+  const arrow = { out: "→", in: "←" }[directions] ?? "↔";
+  return `${rules.length > 1 ? `${rules.length} rules` : local_prefix + filter} ${arrow} ${to}`;
+}
+
+/** @param {Scope} scope @param {AbortSignal} signal */
+function incomingLinks(scope, signal) {
+  return listCard(signal, {
+    title: `Bridges to ${scope.broker}`,
+    about: "Other brokers of this cluster own these. A bridge from elsewhere is listed among the clients.",
+    tools: null,
+    load: (page) => call("listLinks", { ...scope, ...page, incoming: true }),
+    cells: (link) => ({
+      Name: named(link.name, mono(`${link.owner}: ${route(link, scope.broker)}`)),
+      State: stateBadge(link.state),
+      Backlog: link.backlog,
+    }),
+  });
+}
+
 /** @param {Visit} visit */
 export function linksPage({ scope, signal }) {
   /** @param {Link} link */
   function cells(link) {
     const change = changesOf(scope, "link", "link", link.name);
     return {
-      Name: named(link.name, mono(`${link.filter} ${{ out: "→", in: "←" }[link.direction] ?? "↔"} ${link.to}`)),
-      State: stateBadge(link.state),
+      Name: named(link.name, mono(route(link, link.to))),
+      State: [stateBadge(link.state), ...link.warnings.map((warning) => h("small", {}, warning))],
       Backlog: link.backlog,
       Lag: duration(link.lag_ms),
       "Last error": lastError(link),
       Actions: [
         backlogLink("link", link.name),
+        link.dead_letters > 0 && backlogLink("client", link.dead_letter_session, `Dead letters (${link.dead_letters})`),
         link.state === "paused"
           ? action("Resume", "resumeLink", change("Resume"))
           : action("Pause", "pauseLink", change("Pause")),
@@ -175,7 +198,7 @@ export function linksPage({ scope, signal }) {
       ],
     };
   }
-  return listCard(signal, {
+  const own = listCard(signal, {
     title: `Bridges of ${scope.broker}`,
     about: "A bridge forwards messages to or from another MQTT broker, and buffers them during a network partition.",
     tools: action("New bridge", "createLink", {
@@ -184,9 +207,10 @@ export function linksPage({ scope, signal }) {
       command: inBroker(scope, "link create"),
       fields: [
         "name",
-        { name: "filter", hint: "The topic filter of its messages." },
+        { name: "filter", hint: "The topic filter of its messages.", required: true },
         { ...URL_FIELD, flag: "to" },
         "direction",
+        "copy_retained",
         { name: "client_id", label: "Client ID", hint: "At the other broker." },
         { name: "user_name", flag: "user" },
         secretField("password", "password-file"),
@@ -195,6 +219,7 @@ export function linksPage({ scope, signal }) {
     load: (page) => call("listLinks", { ...scope, ...page }),
     cells,
   });
+  return [own, incomingLinks(scope, signal)];
 }
 
 /** @param {Visit} visit */

@@ -2,77 +2,150 @@
 
 use std::future::poll_fn;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
 use rookery_base::limits::MAX_PACKET_BYTES;
-use rookery_edge::client::Duplex;
+use rookery_edge::client::{ClientError, Duplex, Frame};
+use rookery_metadata::Side;
+use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
-use super::dial::{Opened, text};
-use super::splice::{History, Splice};
-use super::topics::{Side, Topics};
+use super::dial::Opened;
+use super::splice::{End, History, Letter, Outputs, Receipt, Splice};
+use super::topics::Topics;
 
 /// A broker is not read while so many bytes wait for the other one. That is more than the PUBRELs of all identifiers.
 const FULL_BYTES: usize = 320 << 10;
 /// Nor is it read while the largest packet and so many more bytes wait for itself, because some packets are answered at once.
 const OVERFULL_BYTES: usize = 1 << 20;
+/// No broker is read while so many rejected messages, or bytes of them, wait until earlier ones are stored.
+const WAITING_LETTERS: usize = 256;
+const WAITING_LETTER_BYTES: usize = 1 << 20;
 /// Packets of one broker that are handled before anything else gets a turn.
 const TURN_PACKETS: usize = 1024;
+const TICK: Duration = Duration::from_secs(1);
 
-/// Which broker has failed, and how.
-pub type Failure = (Side, String);
+/// What a pair of connections needs from the link's runner.
+pub trait Owner: Sync {
+    /// Called whenever packets have passed.
+    fn show(&self, splice: &mut Splice<'_>);
+    /// Whether the backlog has old messages.
+    fn lags(&self) -> bool;
+    /// Stores rejected messages, or gives up on them.
+    fn set_aside(&self, letters: Vec<Letter>) -> BoxFuture<'_, ()>;
+}
 
-/// Calls `show` whenever packets have passed.
-pub async fn carry(
-    topics: &Topics,
-    ends: [Opened; 2],
-    history: &mut History,
-    mut show: impl FnMut(&mut Splice<'_>),
-) -> Failure {
+struct Pair<'a> {
+    splice: Splice<'a>,
+    connections: [Duplex; 2],
+    /// Stores letters, and gives their receipts.
+    storing: Option<BoxFuture<'a, Vec<Receipt>>>,
+}
+
+pub async fn carry(topics: &Topics, ends: [Opened; 2], history: &mut History, owner: &impl Owner) -> End {
     let terms = ends.each_ref().map(|end| end.terms.clone());
     let mut connections = ends.map(|end| Duplex::new(end.connection));
-    let mut splice = Splice::begin(topics, terms, history, &mut connections.each_mut().map(Duplex::output));
-    poll_fn(|cx| {
-        let result = turn(cx, &mut splice, &mut connections);
-        show(&mut splice);
+    let splice = Splice::begin(topics, terms, history, &mut outputs(&mut connections));
+    let mut pair = Pair { splice, connections, storing: None };
+    let mut ticks = interval_at(Instant::now() + TICK, TICK);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let end = poll_fn(|cx| {
+        let mut result = Ok(());
+        while result.is_ok() && ticks.poll_tick(cx).is_ready() {
+            result = pair.splice.tick(owner.lags(), &mut outputs(&mut pair.connections));
+        }
+        let result = result.and_then(|()| pair.turn(cx));
+        pair.store_letters(cx, owner);
+        owner.show(&mut pair.splice);
         result.map_or_else(Poll::Ready, |()| Poll::Pending)
     })
-    .await
+    .await;
+    pair.splice.end(&end);
+    pair.finish_letters(owner).await;
+    end
 }
 
-fn turn(cx: &mut Context<'_>, splice: &mut Splice<'_>, connections: &mut [Duplex; 2]) -> Result<(), Failure> {
-    let waits = Side::BOTH.map(|side| read(cx, side, splice, connections));
-    // Also after a failure: what the other broker is told now, it need not send again.
-    let written = Side::BOTH.map(|side| connections[side as usize].poll_write(cx, waits[side as usize] == Ok(true)));
-    for ((side, waits), written) in Side::BOTH.into_iter().zip(waits).zip(written) {
-        if !waits.map_err(|why| (side, why))? && has_room(side, connections) {
-            // It may have said why a write has failed.
+fn outputs(connections: &mut [Duplex; 2]) -> Outputs<'_> {
+    connections.each_mut().map(Duplex::output)
+}
+
+fn broken(side: Side, error: &ClientError) -> End {
+    match error {
+        ClientError::Closed | ClientError::Lost(_) => End::Suspicious(side, error.to_string()),
+        _ => End::Outage(side, error.to_string()),
+    }
+}
+
+impl<'a> Pair<'a> {
+    fn turn(&mut self, cx: &mut Context<'_>) -> Result<(), End> {
+        let waits = Side::BOTH.map(|side| self.read(cx, side));
+        // Also after a failure: what the other broker is told now, it need not send again.
+        let written =
+            Side::BOTH.map(|side| self.connections[side as usize].poll_write(cx, waits[side as usize] == Ok(true)));
+        for ((side, waits), written) in Side::BOTH.into_iter().zip(waits).zip(written) {
+            if !waits? && self.has_room(side) {
+                // It may have said why a write has failed.
+                cx.waker().wake_by_ref();
+            } else if let Poll::Ready(Err(why)) = written {
+                return Err(broken(side, &why));
+            }
+        }
+        Ok(())
+    }
+
+    /// Passes on some packets of `side`. Returns whether these were all that have arrived.
+    fn read(&mut self, cx: &mut Context<'_>, side: Side) -> Result<bool, End> {
+        for _ in 0..TURN_PACKETS {
+            if !self.has_room(side) {
+                break;
+            }
+            let Poll::Ready(frame) = self.connections[side as usize].poll_frame(cx) else { return Ok(true) };
+            let Frame { first_byte, body, is_cut } = frame.map_err(|why| broken(side, &why))?;
+            if is_cut {
+                self.splice.on_cut_frame(side, first_byte, &body)?;
+            } else {
+                self.splice.on_frame(side, first_byte, &body, &mut outputs(&mut self.connections))?;
+            }
+        }
+        Ok(false)
+    }
+
+    fn has_room(&mut self, side: Side) -> bool {
+        let largest = self.connections.iter().map(Duplex::max_packet).fold(MAX_PACKET_BYTES, usize::min);
+        let letters = &self.splice.letters;
+        self.connections[side.other() as usize].output().len() < FULL_BYTES
+            && self.connections[side as usize].output().len() < largest + OVERFULL_BYTES
+            && letters.len() < WAITING_LETTERS
+            && letters.iter().map(Letter::bytes).sum::<usize>() < WAITING_LETTER_BYTES
+    }
+
+    fn store_letters(&mut self, cx: &mut Context<'_>, owner: &'a impl Owner) {
+        if let Some(storing) = &mut self.storing
+            && let Poll::Ready(receipts) = storing.poll_unpin(cx)
+        {
+            self.storing = None;
+            self.splice.on_set_aside(receipts, &mut outputs(&mut self.connections));
             cx.waker().wake_by_ref();
-        } else if let Poll::Ready(Err(why)) = written {
-            return Err((side, text(why)));
+        }
+        if self.storing.is_none() && !self.splice.letters.is_empty() {
+            let letters = std::mem::take(&mut self.splice.letters);
+            let receipts = Vec::from_iter(letters.iter().map(|it| it.receipt));
+            self.storing = Some(owner.set_aside(letters).map(|()| receipts).boxed());
+            cx.waker().wake_by_ref();
         }
     }
-    Ok(())
-}
 
-/// Passes on some packets of `side`. Returns whether these were all that have arrived.
-fn read(
-    cx: &mut Context<'_>,
-    side: Side,
-    splice: &mut Splice<'_>,
-    connections: &mut [Duplex; 2],
-) -> Result<bool, String> {
-    for _ in 0..TURN_PACKETS {
-        if !has_room(side, connections) {
-            break;
-        }
-        let Poll::Ready(frame) = connections[side as usize].poll_frame(cx) else { return Ok(true) };
-        let (first_byte, body) = frame.map_err(text)?;
-        splice.on_frame(side, first_byte, &body, &mut connections.each_mut().map(Duplex::output))?;
+    /// Otherwise a message that is rejected just before each failure would never leave its queue.
+    async fn finish_letters(&mut self, owner: &'a impl Owner) {
+        poll_fn(|cx| {
+            self.store_letters(cx, owner);
+            for connection in &mut self.connections {
+                // If the source is not told, it sends the messages again.
+                let _ = connection.poll_write(cx, false);
+            }
+            if self.storing.is_some() { Poll::Pending } else { Poll::Ready(()) }
+        })
+        .await;
     }
-    Ok(false)
-}
-
-fn has_room(side: Side, connections: &mut [Duplex; 2]) -> bool {
-    let largest = connections.iter().map(Duplex::max_packet).fold(MAX_PACKET_BYTES, usize::min);
-    connections[side.other() as usize].output().len() < FULL_BYTES
-        && connections[side as usize].output().len() < largest + OVERFULL_BYTES
 }

@@ -4,31 +4,34 @@ use std::num::{NonZeroU16, NonZeroU32};
 use std::sync::Arc;
 
 use rookery_base::blocking::spawn_blocking;
-use rookery_base::ids::BrokerId;
+use rookery_base::ids::{BrokerId, ClientId};
 use rookery_base::limits::USUAL_PACKET_BYTES;
-use rookery_base::topics::{Acl, name_hash};
+use rookery_base::topics::{TopicRules, Variables, name_hash};
 use rookery_broker::core::{Admitted, Principal, Settings};
-use rookery_broker::mqtt::codec::{Connect, Disconnect, MAX_PACKET, Packet, QoS, ReasonCode, Version};
+use rookery_broker::mqtt::codec::{Connack, Connect, Disconnect, MAX_PACKET, Packet, QoS, ReasonCode, Version, Will};
 use rookery_broker::mqtt::session::LINK;
 use rookery_edge::admission::settings_of;
 use rookery_edge::auth::LinkSecrets;
-use rookery_edge::client::{Connection, ServerUrl, Trust, tls_config, upgrade};
+use rookery_edge::client::{ClientError, Connection, ServerUrl, Trust, tls_config, upgrade};
 use rookery_edge::local::{Local, SESSION_EXPIRY};
 use rookery_edge::outbound::CONNECT_TIMEOUT;
-use rookery_metadata::{Link, Remote, RemoteServer};
+use rookery_metadata::{Link, RemoteServer, Side};
 use rookery_net::BoxStream;
 use tokio::time::timeout;
 
+use super::dialect::{Dialect, is_unknown, may_be_unknown};
 use super::splice::Terms;
-use super::topics::{Side, Topics};
+use super::topics::Topics;
 use crate::context::Context;
 
 /// Most unfinished messages in each direction. With QoS 2 and round trips of 150 ms, that allows 50,000 a second.
-const WINDOW: u16 = 16_384;
+pub const WINDOW: u16 = 16_384;
 /// The same towards a server of MQTT 3.1.1, which cannot name its limit. Mosquitto takes 20.
 const WINDOW_311: u16 = 20;
 /// Seconds. A server may count only whole packets, and a large one takes minutes on a slow line. The link pings more often.
 const KEEP_ALIVE: u16 = 300;
+/// Most subscriptions of a link in this cluster: enough for its rules, and for those that they replace.
+const MAX_SUBSCRIPTIONS: usize = 256;
 
 /// Connects links.
 pub struct Dialer {
@@ -42,27 +45,48 @@ pub struct Opened {
     pub terms: Terms,
     /// How many unfinished messages it takes.
     pub window: u16,
-    pub had_session: bool,
+    /// How long it keeps the link's session, in seconds.
+    pub session_expiry: u32,
 }
 
-/// The broker at `side`, if it is in this cluster.
-pub fn broker_at(link: &Link, side: Side) -> Option<BrokerId> {
-    match (side, &link.remote) {
-        (Side::Local, _) => Some(link.broker),
-        (Side::Remote, Remote::Broker(other)) => Some(*other),
-        (Side::Remote, Remote::Server(_)) => None,
+/// Why there is no connection.
+enum Unopened {
+    /// The answer to the CONNECT.
+    Answer(ClientError),
+    Other(String),
+}
+
+impl From<String> for Unopened {
+    fn from(why: String) -> Self {
+        Self::Other(why)
+    }
+}
+
+impl From<Unopened> for String {
+    fn from(why: Unopened) -> Self {
+        match why {
+            Unopened::Answer(error) => error.to_string(),
+            Unopened::Other(why) => why,
+        }
     }
 }
 
 impl Dialer {
-    fn settings(&self, link: &Link, side: Side) -> Option<Settings> {
+    /// The settings of the broker at `side`. `None` unless that is an existing broker of this cluster.
+    pub fn settings(&self, link: &Link, side: Side) -> Option<Settings> {
         let state = self.context.metadata.view();
-        Some(settings_of(&state, state.broker(broker_at(link, side)?)?))
+        Some(settings_of(&state, state.broker(link.broker_at(side)?)?))
     }
 
     /// How many unfinished messages the link sends to `side` at most. A hook has room for fewer than the shards have.
     pub fn window(&self, link: &Link, side: Side) -> u16 {
         self.settings(link, side).filter(|it| it.hook.is_some()).map_or(WINDOW, |it| it.receive_maximum)
+    }
+
+    /// How many messages wait for a session. `None` if a node does not answer.
+    pub async fn waiting(&self, broker: BrokerId, client: ClientId) -> Option<u64> {
+        let found = self.local.describe((broker, client)).await?;
+        Some(found.clients.first().map_or(0, |it| u64::from(it.queued) + u64::from(it.unacknowledged)))
     }
 
     /// The client that stands for the link at `side`. `None` unless that is an existing broker of this cluster.
@@ -74,71 +98,160 @@ impl Dialer {
             receive_maximum: u16::MAX,
             ..Settings::default()
         };
-        let (settings, client) = (Arc::new(self.settings(link, side)?.with_exemptions(&own)), link.client_id());
-        let filter = Topics::of(&link.traffic).filter(side).map(str::to_owned);
-        let acl = Arc::new(Acl::new(&["#".to_owned()], filter.as_slice(), &client).ok()?);
-        Some(Admitted { acl, ..Admitted::new(broker_at(link, side)?, client, Principal::Link, settings) })
+        let settings =
+            Settings { max_subscriptions: MAX_SUBSCRIPTIONS, ..self.settings(link, side)?.with_exemptions(&own) };
+        let written = link.rules().filter_map(|rule| rule.destination_filter(side)).chain(link.state_topic(side));
+        let rights = TopicRules {
+            publish: written.filter(|it| it.starts_with('$')).chain(["#".to_owned()]).collect(),
+            subscribe: link.rules().filter_map(|rule| rule.source_filter(side)).collect(),
+            deny: Vec::new(),
+        };
+        let client = link.client_id();
+        let acl = Arc::new(rights.acl(&Variables::of(&client)));
+        Some(Admitted { acl, ..Admitted::new(link.broker_at(side)?, client, Principal::Link, Arc::new(settings)) })
     }
 
-    /// Begins or resumes the link's session at `side`, which may then send `window` unfinished messages.
+    /// Begins or resumes the link's session at `side`, which may then send `window` unfinished messages. `dialect`: the
+    /// one that the link's server has accepted before.
     ///
     /// # Errors
     /// What went wrong, for the link's owner.
-    pub async fn resume(&self, link: &Link, side: Side, window: u16) -> Result<Opened, String> {
+    pub async fn resume(
+        &self,
+        link: &Link,
+        side: Side,
+        window: u16,
+        dialect: &mut Option<Dialect>,
+    ) -> Result<Opened, String> {
         let mut connect = Connect { clean_start: false, keep_alive: 0, ..Connect::new(Version::V5, String::new()) };
         connect.properties.session_expiry = Some(SESSION_EXPIRY);
         connect.properties.receive_maximum = NonZeroU16::new(window);
-        connect.properties.user_properties.push((LINK.to_owned(), link.traffic.qos.to_string()));
-        self.open(link, side, connect).await
+        connect.will = self.will(link, side);
+        match link.server() {
+            Some(server) if side == Side::Remote => self.negotiate(link, server, &connect, dialect).await,
+            _ => Ok(self.open(link, side, connect, Dialect::Link).await?),
+        }
+    }
+
+    fn will(&self, link: &Link, side: Side) -> Option<Will> {
+        let topic = link.state_topic(side)?;
+        let settings = self.settings(link, side).unwrap_or_default();
+        let (qos, retain) = (settings.qos().min(QoS::AtLeastOnce), settings.retain());
+        Some(Will { qos, retain, topic, payload: "0".into(), delay: None, properties: <_>::default() })
     }
 
     /// Ends the link's session at its server.
     ///
     /// # Errors
     /// The session may still exist.
-    pub async fn end_remote_session(&self, link: &Link) -> Result<(), String> {
+    pub async fn end_remote_session(&self, link: &Link, dialect: &mut Option<Dialect>) -> Result<(), String> {
+        let Some(server) = link.server() else { return Ok(()) };
         let connect = Connect { clean_start: true, ..Connect::new(Version::V5, String::new()) };
-        let mut connection = self.open(link, Side::Remote, connect).await?.connection;
-        connection.send(&Packet::Disconnect(Disconnect::new(ReasonCode::SUCCESS))).map_err(text)?;
-        connection.flush().await.map_err(text)
+        disconnect(self.negotiate(link, server, &connect, dialect).await?.connection).await
     }
 
-    async fn open(&self, link: &Link, side: Side, mut connect: Connect) -> Result<Opened, String> {
-        let server = link.server().filter(|_| side == Side::Remote);
-        let version = if server.is_some_and(|it| it.is_mqtt_311) { Version::V311 } else { Version::V5 };
+    /// Connects in the `known` dialect, or else finds one.
+    async fn negotiate(
+        &self,
+        link: &Link,
+        server: &RemoteServer,
+        connect: &Connect,
+        known: &mut Option<Dialect>,
+    ) -> Result<Opened, String> {
+        if let Some(dialect) = *known {
+            match self.open(link, Side::Remote, connect.clone(), dialect).await {
+                Err(Unopened::Answer(error)) if is_unknown(&error) => *known = None,
+                result => return Ok(result?),
+            }
+        }
+        let all = Dialect::all_for(server, &Topics::of(link));
+        let (mut dialect, mut opened) = self.first_accepted(link, connect, &all).await?;
+        // The server may have come back from an outage after the better dialects were tried.
+        if Some(&dialect) != all.first() {
+            let had_session = opened.terms.had_session;
+            disconnect(opened.connection).await?;
+            (dialect, opened) = self.first_accepted(link, connect, &all).await?;
+            opened.terms.had_session &= had_session;
+        }
+        *known = Some(dialect);
+        Ok(opened)
+    }
+
+    async fn first_accepted(
+        &self,
+        link: &Link,
+        connect: &Connect,
+        all: &[Dialect],
+    ) -> Result<(Dialect, Opened), String> {
+        let mut first_error = None;
+        for &dialect in all {
+            match self.open(link, Side::Remote, connect.clone(), dialect).await {
+                Ok(opened) => return Ok((dialect, opened)),
+                Err(Unopened::Answer(error)) if may_be_unknown(&error) => _ = first_error.get_or_insert(error),
+                Err(Unopened::Answer(ClientError::Encode(_))) if first_error.is_some() => break,
+                Err(why) => return Err(why.into()),
+            }
+        }
+        Err(first_error.map(text).unwrap_or_default())
+    }
+
+    async fn open(&self, link: &Link, side: Side, mut connect: Connect, dialect: Dialect) -> Result<Opened, Unopened> {
+        let server = if side == Side::Remote { link.server() } else { None };
+        connect.version = dialect.version();
+        connect.dialect.is_bridge = dialect == Dialect::Bridge311;
+        if dialect == Dialect::Link {
+            let qos = link.rules().map(|rule| rule.qos).max().unwrap_or_default();
+            connect.properties.user_properties.push((LINK.to_owned(), qos.to_string()));
+        }
         let opened = async {
             let stream = match server {
                 Some(server) => self.dial(link, server, &mut connect).await?,
-                None => Box::pin(self.local.stream(self.admitted(link, side).ok_or("it was deleted")?).map_err(text)?),
+                None => {
+                    let by = self.admitted(link, side).ok_or_else(|| "it was deleted".to_owned())?;
+                    Box::pin(self.local.stream(by).map_err(text)?)
+                }
             };
             // A broker of this cluster may get a higher limit while the link is connected.
             let most = if server.is_some() { self.read_bytes(link) } else { MAX_PACKET };
-            Connection::open(stream, Connect { version, ..connect }, most).await.map_err(text)
+            Connection::open(stream, connect, most).await.map_err(Unopened::Answer)
         };
         let late = |_| format!("it did not accept the bridge within {} s", CONNECT_TIMEOUT.as_secs());
         let (connection, connack) = timeout(CONNECT_TIMEOUT, opened).await.map_err(late)??;
-        let said = connack.properties;
-        let own_name = said.user_properties.iter().find(|(name, _)| name == LINK).map(|(_, id)| id);
-        let (name, window) = match version {
-            // Such a server drops the names in a message. So all of them count as one, which a message leaves only once.
-            Version::V311 => ("", WINDOW_311),
-            Version::V5 => {
-                let name = own_name.or(server.map(|it| &it.url)).map_or("", String::as_str);
-                (name, said.receive_maximum.map_or(u16::MAX, NonZeroU16::get).min(self.window(link, side)))
-            }
+        let said = &connack.properties;
+        let window = match dialect.version() {
+            Version::V311 => WINDOW_311,
+            Version::V5 => said.receive_maximum.map_or(u16::MAX, NonZeroU16::get).min(self.window(link, side)),
         };
-        let announced = said.maximum_packet_size.map_or(MAX_PACKET, |bytes| bytes.get() as usize);
-        let terms = Terms {
-            name: format!("{:016x}", name_hash(name)),
-            version,
-            max_qos: said.maximum_qos.unwrap_or(QoS::ExactlyOnce),
-            max_packet: self.settings(link, side).map_or(announced, |it| it.max_packet),
-            retains: said.retain_available.unwrap_or(true),
-        };
-        Ok(Opened { connection, terms, window, had_session: connack.session_present })
+        let session_expiry = said.session_expiry.unwrap_or(SESSION_EXPIRY);
+        Ok(Opened { connection, terms: self.terms(link, side, dialect, &connack), window, session_expiry })
     }
 
-    /// The largest packet that is read. One that is too large for its destination is dropped, and does not stop the link.
+    fn terms(&self, link: &Link, side: Side, dialect: Dialect, connack: &Connack) -> Terms {
+        let (said, version) = (&connack.properties, dialect.version());
+        let own_name = said.user_properties.iter().find(|(name, _)| name == LINK).map(|(_, id)| id);
+        let name = match version {
+            // Such a server drops the names in a message. So all of them count as one, which a message leaves only once.
+            Version::V311 => "",
+            Version::V5 => own_name.or(link.server().map(|it| &it.url)).map_or("", String::as_str),
+        };
+        let announced = said.maximum_packet_size.map_or(MAX_PACKET, |bytes| bytes.get() as usize);
+        // MQTT 3.1.1 cannot announce a maximum, and servers without MQTT 5 often lack QoS 2, as NATS 2.9 does.
+        let has_fallen_back = version == Version::V311 && link.server().is_some_and(|it| it.falls_back);
+        let usual_qos = if has_fallen_back { QoS::AtLeastOnce } else { QoS::ExactlyOnce };
+        Terms {
+            name: format!("{:016x}", name_hash(name)),
+            version,
+            is_rookery: own_name.is_some(),
+            has_bridge_bit: dialect == Dialect::Bridge311,
+            had_session: connack.session_present,
+            max_qos: said.maximum_qos.unwrap_or(usual_qos),
+            max_packet: self.settings(link, side).map_or(announced, |it| it.max_packet),
+            retains: said.retain_available.unwrap_or(true),
+            has_subscription_ids: version == Version::V5 && said.subscription_ids_available.unwrap_or(true),
+        }
+    }
+
+    /// The largest packet that is read whole. One that is too large for its destination does not stop the link.
     fn read_bytes(&self, link: &Link) -> usize {
         let limits = Side::BOTH.into_iter().filter_map(|side| Some(self.settings(link, side)?.max_packet));
         2 * limits.fold(USUAL_PACKET_BYTES, usize::max)
@@ -160,10 +273,20 @@ impl Dialer {
         };
         let certificate = server.certificate.clone();
         let read = move || tls_config(&trust, (!key.is_empty()).then_some((&certificate, &key)));
-        let tls =
+        let mut tls =
             if url.scheme.is_tls() { Some(spawn_blocking(read).await.map_err(text)?.map_err(text)?) } else { None };
+        if let Some(tls) = &mut tls
+            && !server.alpn.is_empty()
+        {
+            tls.alpn_protocols = vec![server.alpn.clone().into_bytes()];
+        }
         upgrade(tcp, &url, tls, Some(self.read_bytes(link))).await.map_err(text)
     }
+}
+
+async fn disconnect(mut connection: Connection) -> Result<(), String> {
+    connection.send(&Packet::Disconnect(Disconnect::new(ReasonCode::SUCCESS))).map_err(text)?;
+    timeout(CONNECT_TIMEOUT, connection.flush()).await.map_err(text)?.map_err(text)
 }
 
 pub fn text(error: impl ToString) -> String {

@@ -65,6 +65,9 @@ impl LinksFeature {
             "Approximate age of the oldest message queued for the bridge.",
             |it| it.lag.as_secs_f64(),
         );
+        gauges("rookery_broker_link_dead_letters", "Rejected messages of the bridge that are kept.", |it| {
+            it.dead_letters as f64
+        });
         let mut counts = Vec::new();
         for (labels, progress) in &running {
             for (direction, LinkCounts { carried, refused, looped }) in ["out", "in"].into_iter().zip(progress.messages)

@@ -1,13 +1,27 @@
 //! Links, which carry messages between two brokers. docs/internals/links.md says how, and why so.
 //!
-//! A link is a client with a persistent session at both brokers, and stores nothing itself. [`splice`] passes each packet
-//! of one session on to the other, [`topics`] says which messages go where, and [`lag`] estimates their age. These three
-//! are pure. [`runner`] keeps a link going, [`dial`] connects, and [`carry`] serves a pair of connections.
+//! A link is a client with a persistent session at both brokers, and stores nothing itself. These modules are pure:
+//!
+//! - [`splice`] passes each packet of one session on to the other.
+//! - [`topics`] says which messages go where, and [`subscriptions`] asks the brokers for them.
+//! - [`repeats`] finds the messages that a server sends back or sends twice.
+//! - [`trial`] finds the message at which a server closes the connection.
+//! - [`retained`] decides when retained messages are copied.
+//! - [`lag`] estimates the age of the backlog.
+//!
+//! [`runner`] keeps a link going, [`dial`] connects in a [`dialect`] that the server knows, [`carry`] serves a pair of
+//! connections, and [`dead_letters`] keeps the rejected messages.
 
 mod carry;
+mod dead_letters;
 mod dial;
+mod dialect;
 pub mod feature;
 mod lag;
+mod repeats;
+mod retained;
 mod runner;
 mod splice;
+mod subscriptions;
 mod topics;
+mod trial;

@@ -5,22 +5,27 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rookery_base::backoff::Backoff;
 use rookery_base::clock::Moment;
 use rookery_base::conditions::ENDED;
 use rookery_base::ids::{BrokerId, LinkId};
-use rookery_broker::mqtt::codec::Packet;
-use rookery_edge::local::runner;
-use rookery_metadata::{Link, State};
-use rookery_query::status::LinkProgress;
-use tokio::time::sleep;
+use rookery_broker::mqtt::codec::{Packet, RetainHandling, Version};
+use rookery_edge::local::{SESSION_EXPIRY, runner};
+use rookery_metadata::{Link, Side, State};
+use rookery_query::status::{LinkCounts, LinkProgress};
+use tokio::time::{sleep, timeout};
 
-use super::carry::{Failure, carry};
-use super::dial::{Dialer, Opened, broker_at, text};
+use super::carry::{Owner, carry};
+use super::dead_letters::{DeadLetters, MAX_DEAD_LETTERS};
+use super::dial::{Dialer, Opened, WINDOW, text};
+use super::dialect::Dialect;
 use super::lag::Lag;
-use super::splice::{self, History, Splice};
-use super::topics::{Side, Topics};
+use super::splice::{End, History, Letter, Splice};
+use super::subscriptions::Subscriptions;
+use super::topics::Topics;
 
 /// Pauses between attempts to connect.
 const PAUSES: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(4));
@@ -32,6 +37,10 @@ const RENEW_EVERY: Duration = Duration::from_secs(3600);
 const COUNT_EVERY: Duration = Duration::from_secs(1);
 /// An idle link is counted at each such turn: its destination may have fallen silent.
 const IDLE_TURNS: u64 = 10;
+/// How long a broker of this cluster may take to answer the subscriptions of a link that is not connected.
+const SUBSCRIBE_WITHIN: Duration = Duration::from_secs(30);
+/// A backlog whose oldest message has waited longer is not just the messages in flight.
+const USUAL_LAG: Duration = Duration::from_secs(2);
 /// Most characters of an error. Its text may come from any server.
 const ERROR_CHARS: usize = 512;
 
@@ -50,11 +59,17 @@ pub async fn run(dialer: Arc<Dialer>, running: Arc<Running>, mut link: Arc<Link>
     let (mut views, key) = (dialer.context.metadata.watch(), (link.broker, link.id));
     let is_chosen = |state: &State| runner(state, key.0, key.1.0) == Some(dialer.context.node);
     let orders = |state: &State| Some((state.link(key.0, key.1)?.clone(), is_chosen(state)));
-    let (mut history, mut lags) = (History { is_new, ..History::default() }, <[Lag; 2]>::default());
+    let (mut history, mut lags) = (History::new(is_new), <[Lag; 2]>::default());
     loop {
         let current = orders(&views.borrow_and_update());
         let Some((newest, runs)) = current.clone() else { break };
-        link = newest;
+        let before = std::mem::replace(&mut link, newest);
+        let has_moved = before.broker_at(Side::Remote) != link.broker_at(Side::Remote)
+            || link.server().is_some() && !link.has_remote_session_of(&before);
+        if has_moved {
+            // The new destination may have a session from an earlier time.
+            history.is_stale = [true; 2];
+        }
         let serve = async {
             if !runs {
                 running.lock().remove(&key);
@@ -62,29 +77,31 @@ pub async fn run(dialer: Arc<Dialer>, running: Arc<Running>, mut link: Arc<Link>
                 return std::future::pending().await;
             }
             let status = running.lock().entry(key).or_default().clone();
-            let it = Runner { dialer: &dialer, link: &link, topics: Topics::of(&link.traffic), status };
-            tokio::join!(it.keep_going(&mut history), it.keep_counting(&mut lags)).0
+            let it = Runner { dialer: &dialer, link: &link, topics: Topics::of(&link), status };
+            tokio::join!(it.keep_going(&mut history), it.keep_counting(&mut lags), it.keep_dead_letters()).0
         };
+        let leave = dialer.local.end_unused_session(|| dialer.admitted(&before, Side::Remote).filter(|_| has_moved));
         let changed = async { views.wait_for(|state| orders(state) != current).await.is_ok() };
         tokio::select! {
             goes_on = changed => if !goes_on {
                 return;
             },
-            never = serve => match never {},
+            (never, ()) = async { tokio::join!(serve, leave) } => match never {},
         }
     }
     // A paused link may be the restored copy of one that runs in another cluster.
-    let has_remote_session = running.lock().remove(&key).is_some() && link.server().is_some() && !link.paused;
+    let has_remote_session = running.lock().remove(&key).is_some() && !link.paused;
     for side in Side::BOTH {
         dialer.local.end_unused_session(|| dialer.admitted(&link, side)).await;
     }
     let is_replaced = dialer.context.metadata.view().links_of(link.broker).any(|it| it.has_remote_session_of(&link));
     if has_remote_session
         && !is_replaced
-        && let Err(error) = dialer.end_remote_session(&link).await
+        && let Err(error) = dialer.end_remote_session(&link, &mut None).await
     {
         tracing::warn!(broker = %link.broker, link = %link.name, error, "the session of a deleted bridge stays at its server until it expires");
     }
+    dialer.local.end_unused_session(|| DeadLetters { dialer: &dialer, link: &link }.admitted()).await;
 }
 
 /// One version of a link at the chosen node.
@@ -95,26 +112,50 @@ struct Runner<'a> {
     status: Arc<Mutex<Status>>,
 }
 
+/// What one version of a link remembers from one attempt to the next.
+struct Attempts<'a> {
+    history: &'a mut History,
+    dialect: Option<Dialect>,
+    renew_at: Moment,
+}
+
+/// A link while it has both connections.
+struct Connected<'a> {
+    runner: &'a Runner<'a>,
+    began: Moment,
+    /// The counts when it began.
+    before: [LinkCounts; 2],
+    /// Set if the other broker keeps the link's session for less time than the link has asked for.
+    short_session: Option<String>,
+}
+
 impl Runner<'_> {
     fn now(&self) -> Moment {
         self.dialer.context.clock.now()
     }
 
+    fn dead_letters(&self) -> DeadLetters<'_> {
+        DeadLetters { dialer: self.dialer, link: self.link }
+    }
+
     /// The sides whose messages wait in this cluster.
     fn queues(&self) -> impl Iterator<Item = (Side, BrokerId)> {
-        Side::BOTH
-            .into_iter()
-            .filter_map(|side| self.topics.filter(side).and(Some((side, broker_at(self.link, side)?))))
+        let read = Side::BOTH.into_iter().filter(|side| self.topics.reads(*side));
+        read.filter_map(|side| Some((side, self.link.broker_at(side)?)))
     }
 
     async fn keep_going(&self, history: &mut History) -> Infallible {
         {
             let progress = &mut self.status.lock().progress;
             (progress.modified_on, progress.qos, progress.failures) = (self.link.modified_on, None, 0);
+            progress.warnings.clear();
         }
-        let (pauses, mut renew_at) = (PAUSES.with_jitter(self.link.id.0 as u64), self.now());
+        history.forget_rejections();
+        let pauses = PAUSES.with_jitter(self.link.id.0 as u64);
+        let mut attempts = Attempts { history, dialect: None, renew_at: self.now() };
         loop {
-            let Err((side, why)) = self.attempt(history, &mut renew_at).await;
+            let Err(end) = self.attempt(&mut attempts).await;
+            let (End::Outage(side, why) | End::Suspicious(side, why)) = end else { continue };
             let error = self.note_error(&format!("{}: {why}", side.name()));
             let (pause, failures) = {
                 let progress = &mut self.status.lock().progress;
@@ -135,37 +176,44 @@ impl Runner<'_> {
         error
     }
 
-    async fn attempt(&self, history: &mut History, renew_at: &mut Moment) -> Result<Infallible, Failure> {
-        while self.link.paused || self.now() >= *renew_at {
-            sleep(renew_at.since(self.now())).await;
+    async fn attempt(&self, attempts: &mut Attempts<'_>) -> Result<Infallible, End> {
+        while self.link.paused || self.now() >= attempts.renew_at {
+            sleep(attempts.renew_at.since(self.now())).await;
             for (side, _) in self.queues() {
-                self.subscribe(side, history).await?;
+                self.subscribe(side, attempts).await?;
             }
-            *renew_at = self.now() + RENEW_EVERY;
+            attempts.renew_at = self.now() + RENEW_EVERY;
         }
-        if history.is_new && self.link.server().is_some() {
-            self.dialer.end_remote_session(self.link).await.map_err(|why| (Side::Remote, why))?;
-            history.is_new = false;
+        if attempts.history.is_new {
+            let ended = self.dialer.end_remote_session(self.link, &mut attempts.dialect).await;
+            ended.map_err(|why| End::Outage(Side::Remote, why))?;
+            attempts.history.is_new = false;
         }
         // Each broker may send as many unfinished messages as the other one takes.
-        let remote = self.resume(Side::Remote, self.dialer.window(self.link, Side::Local), history).await?;
-        let local = self.resume(Side::Local, remote.window, history).await?;
+        let remote = self.resume(Side::Remote, self.dialer.window(self.link, Side::Local), attempts).await?;
+        let local = self.resume(Side::Local, attempts.history.trial.window(remote.window, WINDOW), attempts).await?;
         if local.terms.name == remote.terms.name {
-            return Err((Side::Remote, "it has the ID of the bridge's own broker".to_owned()));
+            return Err(End::Outage(Side::Remote, "it has the ID of the bridge's own broker".to_owned()));
         }
-        let ends = [local, remote];
-        history.is_stale.iter_mut().zip(&ends).for_each(|(is_stale, end)| *is_stale &= end.had_session);
-        let (began, before) = (self.now(), history.counts);
-        let show = |splice: &mut Splice<'_>| {
-            self.show(splice, splice.history.counts != before || self.now().since(began) >= STEADY);
-        };
-        Err(carry(&self.topics, ends, history, show).await)
+        self.status.lock().progress.is_mqtt_311 = remote.terms.version == Version::V311;
+        let seconds = remote.session_expiry;
+        let short_session = (seconds < SESSION_EXPIRY && self.topics.reads(Side::Remote)).then(|| {
+            format!(
+                "the other broker keeps the bridge's session for {seconds} s; a longer outage loses incoming messages"
+            )
+        });
+        let (ends, history) = ([local, remote], &mut *attempts.history);
+        history.is_stale.iter_mut().zip(&ends).for_each(|(is_stale, end)| *is_stale &= end.terms.had_session);
+        let connected = Connected { runner: self, began: self.now(), before: history.counts, short_session };
+        Err(carry(&self.topics, ends, history, &connected).await)
     }
 
-    async fn resume(&self, side: Side, window: u16, history: &mut History) -> Result<Opened, Failure> {
-        let opened = self.dialer.resume(self.link, side, window).await.map_err(|why| (side, why))?;
-        history.is_stale[side.other() as usize] |= !opened.had_session;
-        if !opened.had_session && history.dequeued[side as usize] > 0 {
+    async fn resume(&self, side: Side, window: u16, attempts: &mut Attempts<'_>) -> Result<Opened, End> {
+        let Attempts { history, dialect, .. } = attempts;
+        let opened =
+            self.dialer.resume(self.link, side, window, dialect).await.map_err(|why| End::Outage(side, why))?;
+        history.is_stale[side.other() as usize] |= !opened.terms.had_session;
+        if !opened.terms.had_session && history.dequeued[side as usize] > 0 {
             let error =
                 self.note_error(&format!("{} has lost the bridge's session, and the messages in it", side.name()));
             tracing::warn!(broker = %self.link.broker, link = %self.link.name, error, "a bridge may have missed messages");
@@ -174,29 +222,56 @@ impl Runner<'_> {
     }
 
     /// From now on, messages wait at `side` whether or not the other broker can be reached.
-    async fn subscribe(&self, side: Side, history: &mut History) -> Result<(), Failure> {
-        let mut connection = self.resume(side, 1, history).await?.connection;
+    async fn subscribe(&self, side: Side, attempts: &mut Attempts<'_>) -> Result<(), End> {
+        let Opened { mut connection, terms, .. } = self.resume(side, 1, attempts).await?;
+        let mut subscriptions = Subscriptions::new(&self.topics, side, &terms);
         let subscribed = async {
-            splice::subscribe(&self.topics, side).iter().try_for_each(|it| connection.send(it)).map_err(text)?;
-            loop {
+            subscriptions.request(RetainHandling::Never).iter().try_for_each(|it| connection.send(it)).map_err(text)?;
+            while !subscriptions.are_settled() {
                 if let Packet::Suback(answer) = connection.next().await.map_err(text)? {
-                    return splice::granted(&answer).map(drop);
+                    subscriptions.on_answer(&answer)?;
                 }
             }
+            Ok(())
         };
-        subscribed.await.map_err(|why| (side, why))
+        let late = |_| Err(format!("it did not respond to a subscription within {} s", SUBSCRIBE_WITHIN.as_secs()));
+        timeout(SUBSCRIBE_WITHIN, subscribed).await.unwrap_or_else(late).map_err(|why| End::Outage(side, why))
     }
 
-    fn show(&self, splice: &mut Splice<'_>, has_worked: bool) {
-        let (broker, link) = (self.link.broker, &self.link.name);
-        if let Some(error) = splice.history.refusal.take().map(|error| self.note_error(&error)) {
-            tracing::warn!(%broker, %link, error, "a bridge has dropped a message");
+    async fn set_aside(&self, mut letters: Vec<Letter>) {
+        let room = MAX_DEAD_LETTERS.saturating_sub(self.status.lock().progress.dead_letters) as usize;
+        let mut failure = (letters.len() > room).then(|| format!("it has {MAX_DEAD_LETTERS} dead letters already"));
+        letters.truncate(room);
+        let count = letters.len();
+        if count > 0 {
+            failure = self.dead_letters().store(&mut letters).await.err().or(failure);
         }
-        let Status { progress, dequeued } = &mut *self.status.lock();
-        (progress.qos, progress.messages) = (splice.qos().map(|qos| qos as u8), splice.history.counts);
-        *dequeued = splice.history.dequeued;
-        if has_worked && std::mem::take(&mut progress.failures) > 1 {
-            tracing::info!(target: ENDED, %broker, %link, "a bridge is connected again");
+        self.status.lock().progress.dead_letters += (count - letters.len()) as u64;
+        if let Some(why) = failure {
+            let error = self.note_error(&format!("a rejected message was dropped, because it cannot be kept: {why}"));
+            tracing::warn!(broker = %self.link.broker, link = %self.link.name, error, "a bridge has dropped a message");
+        }
+    }
+
+    /// Counts the dead letters while there are some, and keeps their session from expiring.
+    async fn keep_dead_letters(&self) {
+        let (mut is_known, mut renew_at) = (false, self.now());
+        loop {
+            let before = self.status.lock().progress.dead_letters;
+            if (!is_known || before > 0)
+                && let Some(count) = self.dead_letters().count().await
+            {
+                is_known = true;
+                {
+                    let shown = &mut self.status.lock().progress.dead_letters;
+                    // Letters that were stored meanwhile may be missing from the count.
+                    *shown = if *shown == before { count } else { count.max(*shown) };
+                }
+                if count > 0 && self.now() >= renew_at && self.dead_letters().renew().await.is_ok() {
+                    renew_at = self.now() + RENEW_EVERY;
+                }
+            }
+            sleep(COUNT_EVERY).await;
         }
     }
 
@@ -221,11 +296,39 @@ impl Runner<'_> {
     async fn count(&self, lags: &mut [Lag; 2], dequeued: [u64; 2]) -> Option<(u64, Duration)> {
         let (mut backlog, mut lag) = (0, Duration::ZERO);
         for (side, broker) in self.queues() {
-            let found = self.dialer.local.describe((broker, self.link.client_id())).await?;
-            let waiting = found.clients.first().map_or(0, |it| u64::from(it.queued) + u64::from(it.unacknowledged));
+            let waiting = self.dialer.waiting(broker, self.link.client_id()).await?;
             backlog += waiting;
             lag = lag.max(lags[side as usize].count(self.now(), dequeued[side as usize], waiting));
         }
         Some((backlog, lag))
+    }
+}
+
+impl Owner for Connected<'_> {
+    fn show(&self, splice: &mut Splice<'_>) {
+        let Self { runner, began, before, short_session } = self;
+        let (broker, link) = (runner.link.broker, &runner.link.name);
+        if let Some(error) = splice.history.refusal.take().map(|error| runner.note_error(&error)) {
+            tracing::warn!(%broker, %link, error, "a bridge cannot deliver a message");
+        }
+        let Status { progress, dequeued } = &mut *runner.status.lock();
+        (progress.qos, progress.messages) = (splice.qos().map(|qos| qos as u8), splice.history.counts);
+        *dequeued = splice.history.dequeued;
+        let warnings = || splice.warnings().chain(short_session.as_deref());
+        if !warnings().eq(progress.warnings.iter().map(String::as_str)) {
+            progress.warnings = warnings().map(str::to_owned).collect();
+        }
+        let has_worked = splice.history.counts != *before || runner.now().since(*began) >= STEADY;
+        if has_worked && std::mem::take(&mut progress.failures) > 1 {
+            tracing::info!(target: ENDED, %broker, %link, "a bridge is connected again");
+        }
+    }
+
+    fn lags(&self) -> bool {
+        self.runner.status.lock().progress.lag > USUAL_LAG
+    }
+
+    fn set_aside(&self, letters: Vec<Letter>) -> BoxFuture<'_, ()> {
+        self.runner.set_aside(letters).boxed()
     }
 }

@@ -3,24 +3,35 @@
 //! The broker that sends a message thus gets its acknowledgements from the broker that receives it. Both keep their part of
 //! each handshake, so a link that begins again, at any node, needs no memory of it.
 
+mod messages;
 #[cfg(test)]
-mod tests;
+pub mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::BytesMut;
 use rookery_broker::mqtt::codec::{
-    Ack, Packet, PacketId, Publish, QoS, ReasonCode, Sender, Suback, Subscribe, Version, decode, encode, encode_within,
+    Ack, Packet, PacketId, Publish, QoS, ReasonCode, RetainHandling, Sender, Version, decode, encode,
 };
+use rookery_metadata::Side;
 use rookery_query::status::LinkCounts;
 use rookery_shard::worker_api::cut;
 
-use super::topics::{Side, Topics, add_hop};
+pub use self::messages::{Letter, Receipt};
+use self::messages::{Raw, Sent};
+use super::repeats::{Echoes, Overlaps};
+use super::retained::{Load, RetainedCopy};
+use super::subscriptions::Subscriptions;
+use super::topics::Topics;
+use super::trial::{Shape, Trial};
 
 /// Types of packets.
 const PUBLISH: u8 = 3;
 const PUBACK: u8 = 4;
 const PUBREC: u8 = 5;
+/// A server that answers so many pings, and none of the link's other packets, will not answer these.
+const IGNORED_PINGS: u32 = 6;
+const POSTPONED: &str = "the connection keeps ending while retained messages are copied; the next copy is delayed";
 
 /// The write buffers of the two connections.
 pub type Outputs<'a> = [&'a mut BytesMut; 2];
@@ -31,9 +42,26 @@ pub struct Terms {
     /// Identifies it in the messages that have left it.
     pub name: String,
     pub version: Version,
+    /// Whether it knows links. It then names the messages that it rejects, and sends each message once.
+    pub is_rookery: bool,
+    /// Whether it has accepted the bridge bit of MQTT 3.1.1. It then keeps RETAIN, and sends no echo.
+    pub has_bridge_bit: bool,
+    pub had_session: bool,
     pub max_qos: QoS,
     pub max_packet: usize,
     pub retains: bool,
+    pub has_subscription_ids: bool,
+}
+
+/// Why the link closes both connections. Closing them loses no queued message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum End {
+    /// A broker has failed, for a reason that no message causes.
+    Outage(Side, String),
+    /// A broker has failed, perhaps because of a message that it was sent.
+    Suspicious(Side, String),
+    /// Nothing has failed, but the link needs its messages again, or another window.
+    Restart,
 }
 
 /// What outlasts a pair of connections, for each side.
@@ -48,15 +76,38 @@ pub struct History {
     pub is_stale: [bool; 2],
     /// Whether the link is so new that a session at its server can only be that of an earlier link.
     pub is_new: bool,
-    /// Why the last message was dropped.
+    /// Why the last message was rejected.
     pub refusal: Option<String>,
+    pub trial: Trial,
+    /// Messages from this side that are set aside when they come again, with the reason.
+    rejected: [BTreeMap<PacketId, (Shape, String)>; 2],
+    echoes: Echoes,
+    /// See [`RetainedCopy::new`].
+    copy_failures: u32,
+}
+
+impl History {
+    pub fn new(is_new: bool) -> Self {
+        Self { is_new, ..Self::default() }
+    }
+
+    /// The link was changed, so the other broker may accept what it has rejected.
+    pub fn forget_rejections(&mut self) {
+        self.trial = Trial::default();
+        self.rejected = <_>::default();
+        self.copy_failures = 0;
+    }
 }
 
 /// The handshakes of the messages from one side.
 #[derive(Debug, Default)]
 struct Flow {
-    /// The messages that wait for PUBACK or PUBREC, with the QoS that they came with.
-    sent: BTreeMap<PacketId, QoS>,
+    /// The messages that wait for PUBACK or PUBREC.
+    sent: BTreeMap<PacketId, Sent>,
+    /// How many messages have come.
+    count: u64,
+    /// The size of the packets in `sent`.
+    kept_bytes: usize,
     /// The PUBRELs whose PUBCOMP is passed on.
     released: BTreeSet<PacketId>,
     /// How many PUBCOMPs of each identifier are due that nobody waits for.
@@ -69,25 +120,21 @@ pub struct Splice<'a> {
     topics: &'a Topics,
     terms: [Terms; 2],
     flows: [Flow; 2],
-    /// The QoS that each side allows; `None` until its SUBACK.
-    granted: [Option<QoS>; 2],
+    subscriptions: [Subscriptions; 2],
+    /// Whether both brokers have answered the first subscriptions.
+    is_subscribed: bool,
+    copy: RetainedCopy,
+    /// The retained messages that a server of MQTT 3.1.1 sends back when the link copies from there.
+    copied: Echoes,
+    overlaps: Overlaps,
+    /// Whether the other broker has answered a ping since the last tick, and how often since it answered anything else.
+    has_pong: bool,
+    ignored_pings: u32,
+    /// The subscriptions that were refused.
+    refused: Vec<String>,
+    /// Rejected messages. The caller stores them, and then calls [`Splice::on_set_aside`].
+    pub letters: Vec<Letter>,
     pub history: &'a mut History,
-}
-
-/// The SUBSCRIBE for `side`, if the link carries messages from there.
-pub fn subscribe(topics: &Topics, side: Side) -> Option<Packet> {
-    // No queue of this product uses that identifier for a message.
-    let (packet_id, filters) = (PacketId::MAX, vec![topics.subscription(side)?]);
-    Some(Packet::Subscribe(Subscribe { packet_id, filters, subscription_id: None, user_properties: Vec::new() }))
-}
-
-/// The QoS that the answer to [`subscribe`] grants.
-///
-/// # Errors
-/// It refuses.
-pub fn granted(answer: &Suback) -> Result<QoS, String> {
-    let reason = answer.reasons.first().copied().unwrap_or(ReasonCode::UNSPECIFIED_ERROR);
-    QoS::from_u8(reason.value()).ok_or_else(|| format!("it refused the subscription: {reason}"))
 }
 
 fn ack(id: PacketId) -> Ack {
@@ -98,66 +145,190 @@ fn explained(reason: ReasonCode, text: Option<&str>) -> String {
     text.map_or_else(|| reason.to_string(), |text| format!("{reason} ({})", cut(text)))
 }
 
+/// Whether a server may give this reason because of one message.
+fn may_blame_message(reason: ReasonCode) -> bool {
+    reason.refuses_for_good()
+        || matches!(
+            reason,
+            ReasonCode::NORMAL_DISCONNECTION
+                | ReasonCode::UNSPECIFIED_ERROR
+                | ReasonCode::MALFORMED_PACKET
+                | ReasonCode::PROTOCOL_ERROR
+                | ReasonCode::IMPLEMENTATION_SPECIFIC
+                | ReasonCode::QUOTA_EXCEEDED
+                | ReasonCode::RETAIN_NOT_SUPPORTED
+        )
+}
+
 impl<'a> Splice<'a> {
     /// Both brokers have sent their CONNACK.
     pub fn begin(topics: &'a Topics, terms: [Terms; 2], history: &'a mut History, out: &mut Outputs<'_>) -> Self {
-        let mut it = Self { topics, terms, flows: Default::default(), granted: [None; 2], history };
+        history.trial.begin_connection();
+        // With the bridge bit, the link cannot tell a server's stored messages from new ones.
+        let copies = topics.copies_retained || terms[Side::Remote as usize].has_bridge_bit;
+        let mut it = Self {
+            topics,
+            flows: Default::default(),
+            subscriptions: Side::BOTH.map(|side| Subscriptions::new(topics, side, &terms[side as usize])),
+            is_subscribed: false,
+            copy: RetainedCopy::new(copies && !history.trial.is_running(), history.copy_failures),
+            copied: Echoes::default(),
+            overlaps: Overlaps::default(),
+            has_pong: false,
+            ignored_pings: 0,
+            refused: Vec::new(),
+            letters: Vec::new(),
+            terms,
+            history,
+        };
         for side in Side::BOTH {
-            it.history.is_stale[side as usize] &= topics.filter(side.other()).is_some() && it.takes_qos_2(side);
+            it.history.is_stale[side as usize] &= topics.reads(side.other()) && it.takes_qos_2(side);
             if it.history.is_stale[side as usize] {
                 for id in (1..=u16::MAX).filter_map(PacketId::new) {
                     it.flows[side.other() as usize].unawaited.insert(id, 1);
                     it.write(side, &Packet::Pubrel(ack(id)), out);
                 }
             }
-            match subscribe(topics, side) {
-                Some(packet) => it.write(side, &packet, out),
-                None => it.granted[side as usize] = Some(it.terms[side as usize].max_qos),
+            if !(copies && it.subscribes_to_copy(side)) {
+                it.subscribe(side, RetainHandling::Never, out);
+            }
+            if let Some(topic) = topics.state[side as usize].clone() {
+                let retain = it.terms[side as usize].retains;
+                let state = Publish { topic, retain, payload: "1".into(), ..Publish::default() };
+                it.write(side, &Packet::Publish(Box::new(state)), out);
             }
         }
+        it.is_subscribed = it.are_settled();
         it
     }
 
-    /// The QoS with which messages travel. `None` until the subscriptions are granted.
+    /// With MQTT 3.1.1, each SUBSCRIBE brings the retained messages. A session has its subscriptions until they are due.
+    fn subscribes_to_copy(&self, side: Side) -> bool {
+        let terms = &self.terms[side as usize];
+        terms.version == Version::V311 && terms.had_session
+    }
+
+    fn subscribe(&mut self, side: Side, retained: RetainHandling, out: &mut Outputs<'_>) {
+        for packet in self.subscriptions[side as usize].request(retained) {
+            self.write(side, &packet, out);
+        }
+    }
+
+    fn are_settled(&self) -> bool {
+        self.subscriptions.iter().all(Subscriptions::are_settled)
+    }
+
+    /// The highest QoS with which messages travel. `None` until the subscriptions are granted.
     pub fn qos(&self) -> Option<QoS> {
-        Some(self.granted[0]?.min(self.granted[1]?).min(self.topics.qos))
+        self.is_subscribed.then(|| self.subscriptions.iter().fold(self.topics.qos, |qos, it| qos.min(it.allowed)))
+    }
+
+    /// What keeps the link from doing all that its owner has asked for.
+    pub fn warnings(&self) -> impl Iterator<Item = &str> {
+        let trial = "the other broker keeps failing at one message; the bridge tries whether it accepts others";
+        let own = [self.history.trial.is_running().then_some(trial), self.copy.is_postponed().then_some(POSTPONED)];
+        self.refused.iter().map(String::as_str).chain(own.into_iter().flatten())
     }
 
     fn takes_qos_2(&self, side: Side) -> bool {
         self.terms[side as usize].max_qos.min(self.topics.qos) == QoS::ExactlyOnce
     }
 
+    /// Whether the messages from `source` may have to stand trial.
+    fn is_tried(&self, source: Side) -> bool {
+        source == Side::Local && !self.terms[Side::Remote as usize].is_rookery
+    }
+
+    /// A second has passed. `lags`: the backlog has old messages.
+    pub fn tick(&mut self, lags: bool, out: &mut Outputs<'_>) -> Result<(), End> {
+        self.history.echoes.tick();
+        let outgoing = &self.flows[Side::Local as usize];
+        let is_sending = !outgoing.sent.is_empty();
+        let is_subscribing = !self.subscriptions[Side::Remote as usize].are_settled();
+        let has_pong = std::mem::take(&mut self.has_pong);
+        let is_waiting = is_sending || is_subscribing || !outgoing.released.is_empty();
+        self.ignored_pings = if is_waiting { self.ignored_pings + u32::from(has_pong) } else { 0 };
+        if self.ignored_pings >= IGNORED_PINGS {
+            let what = if is_subscribing { "a subscription" } else { "a message" };
+            let hint = if self.takes_qos_2(Side::Remote) { "; if it has no QoS 2, give the rules QoS 1" } else { "" };
+            return Err(End::Suspicious(Side::Remote, format!("it responds to pings, but not to {what}{hint}")));
+        }
+        if self.history.trial.tick(is_sending) {
+            return Err(End::Restart);
+        }
+        if self.copy.is_done() {
+            return Ok(());
+        }
+        let is_sending = self.flows.iter().any(|flow| !flow.sent.is_empty());
+        if let Some(side) = self.copy.tick(Load { is_subscribing: !self.are_settled(), is_sending, lags })
+            && (self.terms[side as usize].version == Version::V5 || self.subscribes_to_copy(side))
+        {
+            self.subscribe(side, RetainHandling::Always, out);
+        }
+        if self.copy.is_done() {
+            self.copied = Echoes::default();
+            self.history.copy_failures = 0;
+        }
+        Ok(())
+    }
+
+    /// The connections have ended.
+    pub fn end(&mut self, end: &End) {
+        let End::Suspicious(side, why) = end else { return };
+        self.history.copy_failures += u32::from(self.copy.is_copying());
+        let sent = &self.flows[side.other() as usize].sent;
+        let oldest = sent.iter().min_by_key(|(_, it)| it.number).map(|(id, it)| (*id, it.shape));
+        if self.is_tried(side.other())
+            && self.history.trial.on_failure(oldest, sent.len())
+            && let Some((id, shape)) = oldest
+        {
+            let why = format!("it failed at this message each time, but accepted another one ({why})");
+            self.history.rejected[side.other() as usize].insert(id, (shape, why));
+        }
+    }
+
     /// Handles a packet of the broker at `from`.
-    ///
-    /// # Errors
-    /// The reason why the link must close both connections. Closing them loses no queued message.
-    pub fn on_frame(&mut self, from: Side, first_byte: u8, body: &[u8], out: &mut Outputs<'_>) -> Result<(), String> {
+    pub fn on_frame(&mut self, from: Side, first_byte: u8, body: &[u8], out: &mut Outputs<'_>) -> Result<(), End> {
         let why = match decode(Some(self.terms[from as usize].version), Sender::Server, first_byte, body) {
+            Ok(Packet::Publish(message)) => {
+                self.on_publish(from, message, Raw { first_byte, body }, out);
+                return Ok(());
+            }
             Ok(packet) => return self.on_packet(from, packet, out),
             Err(why) => why,
         };
         // These would come again on each connection.
-        let number = |at: usize| Some(u16::from_be_bytes(*body.get(at..)?.first_chunk()?));
-        let (id, qos) = (|at| PacketId::new(number(at)?), QoS::from_u8(first_byte >> 1 & 0b11));
-        match (first_byte >> 4, qos, id(0)) {
+        let id = body.first_chunk().and_then(|id| PacketId::new(u16::from_be_bytes(*id)));
+        match (first_byte >> 4, id) {
             // A server has passed on what its publisher must not send.
-            (PUBLISH, Some(qos), _) => {
-                self.count_refused(from, &format!("it is invalid: {why}"));
-                let id = number(0).and_then(|topic| id(2 + usize::from(topic))).filter(|_| qos != QoS::AtMostOnce);
-                id.into_iter().for_each(|id| self.acknowledge(from, id, qos, out));
+            (PUBLISH, _) => {
+                let why = format!("it is invalid, and its dead letter has the whole packet: {why}");
+                self.on_unreadable(from, Raw { first_byte, body }, body, why);
                 Ok(())
             }
             // Mosquitto refuses a message with this code, which the standard does not allow here.
-            (PUBACK | PUBREC, _, Some(id)) if body.get(2) == Some(&ReasonCode::PACKET_TOO_LARGE.value()) => {
+            (PUBACK | PUBREC, Some(id)) if body.get(2) == Some(&ReasonCode::PACKET_TOO_LARGE.value()) => {
                 self.on_answer(from.other(), &Ack::new(id, ReasonCode::PACKET_TOO_LARGE), out)
             }
-            _ => Err(format!("it sent an invalid packet: {why}")),
+            _ => Err(End::Outage(from, format!("it sent an invalid packet: {why}"))),
         }
     }
 
-    fn on_packet(&mut self, from: Side, packet: Packet, out: &mut Outputs<'_>) -> Result<(), String> {
+    /// Handles the beginning of a packet that is too large to be read.
+    pub fn on_cut_frame(&mut self, from: Side, first_byte: u8, body: &[u8]) -> Result<(), End> {
+        if first_byte >> 4 != PUBLISH {
+            return Err(End::Outage(from, "it sent a packet that is too large".to_owned()));
+        }
+        let why = "it is far larger than packet_bytes, and its dead letter has no payload".to_owned();
+        self.on_unreadable(from, Raw { first_byte, body }, &[], why);
+        Ok(())
+    }
+
+    fn on_packet(&mut self, from: Side, packet: Packet, out: &mut Outputs<'_>) -> Result<(), End> {
+        if from == Side::Remote && matches!(packet, Packet::Pubcomp(_) | Packet::Suback(_)) {
+            self.ignored_pings = 0;
+        }
         match packet {
-            Packet::Publish(message) => self.on_publish(from, message, out),
             Packet::Puback(answer) | Packet::Pubrec(answer) => self.on_answer(from.other(), &answer, out)?,
             Packet::Pubrel(Ack { packet_id, .. }) if self.takes_qos_2(from.other()) => {
                 if self.flows[from as usize].released.insert(packet_id) {
@@ -167,78 +338,26 @@ impl<'a> Splice<'a> {
             Packet::Pubrel(Ack { packet_id, .. }) => self.write(from, &Packet::Pubcomp(ack(packet_id)), out),
             Packet::Pubcomp(Ack { packet_id, .. }) => self.on_completed(from.other(), packet_id, out),
             Packet::Suback(answer) => {
-                self.granted[from as usize] = Some(granted(&answer)?.min(self.terms[from as usize].max_qos));
+                let warning = self.subscriptions[from as usize].on_answer(&answer);
+                let warning = warning.map_err(|why| End::Outage(from, why))?.map(|it| format!("{}: {it}", from.name()));
+                self.refused.extend(warning.filter(|it| !self.refused.contains(it)));
+                self.is_subscribed |= self.are_settled();
             }
-            Packet::Pingresp => {}
+            Packet::Unsuback(_) => {}
+            Packet::Pingresp => self.has_pong |= from == Side::Remote,
             Packet::Disconnect(end) => {
                 // The link sends no more than the other side, which has the same limit.
                 self.history.is_stale[from as usize] |= end.reason == ReasonCode::RECEIVE_MAXIMUM_EXCEEDED;
-                return Err(format!(
-                    "it disconnected: {}",
-                    explained(end.reason, end.properties.reason_string.as_deref())
-                ));
+                let why =
+                    format!("it disconnected: {}", explained(end.reason, end.properties.reason_string.as_deref()));
+                return Err(if may_blame_message(end.reason) {
+                    End::Suspicious(from, why)
+                } else {
+                    End::Outage(from, why)
+                });
             }
-            other => return Err(format!("it sent an unexpected {:?}", other.packet_type())),
+            other => return Err(End::Outage(from, format!("it sent an unexpected {:?}", other.packet_type()))),
         }
-        Ok(())
-    }
-
-    fn on_publish(&mut self, from: Side, mut message: Box<Publish>, out: &mut Outputs<'_>) {
-        let (id, qos) = (message.packet_id, message.qos);
-        // A broker may free an identifier right before it uses it. The answer must not pass for that of the new message.
-        if let Some(id) = id.filter(|id| self.flows[from as usize].released.remove(id)) {
-            let due = self.flows[from as usize].unawaited.entry(id).or_default();
-            *due = due.saturating_add(1);
-            self.write(from, &Packet::Pubcomp(ack(id)), out);
-        }
-        let [source, target] = [from, from.other()].map(|side| &self.terms[side as usize]);
-        if source.version == Version::V311 && message.retain {
-            // An old message, which comes again with each SUBSCRIBE.
-        } else if !add_hop(&mut message, &source.name, &target.name) {
-            self.history.counts[from as usize].looped += 1;
-        } else {
-            match self.send(from, message, out) {
-                Ok(Some(id)) => {
-                    self.flows[from as usize].sent.insert(id, qos);
-                    return;
-                }
-                Ok(None) => self.history.counts[from as usize].carried += 1,
-                Err(why) => self.count_refused(from, &why),
-            }
-        }
-        id.into_iter().for_each(|id| self.acknowledge(from, id, qos, out));
-    }
-
-    /// Returns the identifier of the answer, if one will come.
-    fn send(&self, from: Side, mut message: Box<Publish>, out: &mut Outputs<'_>) -> Result<Option<PacketId>, String> {
-        let target = &self.terms[from.other() as usize];
-        if !self.topics.translate(from, &mut message) {
-            return Err(format!("the bridge has no name there for the topic {:?}", cut(&message.topic)));
-        }
-        message.qos = message.qos.min(target.max_qos).min(self.topics.qos);
-        let id = message.packet_id.filter(|_| message.qos != QoS::AtMostOnce);
-        (message.packet_id, message.topic_alias, message.subscription_ids) = (id, None, Vec::new());
-        message.dup &= id.is_some();
-        message.retain &= target.retains;
-        let written =
-            encode_within(Packet::Publish(message), target.version, target.max_packet, out[from.other() as usize]);
-        written.map(|_| id).map_err(|why| why.to_string())
-    }
-
-    /// A message of `source` has got its PUBACK or PUBREC.
-    fn on_answer(&mut self, source: Side, answer: &Ack, out: &mut Outputs<'_>) -> Result<(), String> {
-        let Some(qos) = self.flows[source as usize].sent.remove(&answer.packet_id) else { return Ok(()) };
-        let why = || explained(answer.reason, answer.properties.reason_string.as_deref());
-        match answer.reason {
-            reason if reason.refuses_for_good() => self.count_refused(source, &why()),
-            // Some brokers say so when a message comes again that they have.
-            ReasonCode::PACKET_ID_IN_USE if self.takes_qos_2(source.other()) && qos == QoS::ExactlyOnce => {
-                self.history.counts[source as usize].carried += 1;
-            }
-            reason if reason.is_error() => return Err(format!("it accepts no message now: {}", why())),
-            _ => self.history.counts[source as usize].carried += 1,
-        }
-        self.acknowledge(source, answer.packet_id, qos, out);
         Ok(())
     }
 
@@ -252,19 +371,8 @@ impl<'a> Splice<'a> {
         }
     }
 
-    fn count_refused(&mut self, source: Side, why: &str) {
-        self.history.counts[source as usize].refused += 1;
-        self.history.refusal = Some(format!("a message for {} was dropped: {why}", source.other().name()));
-    }
-
-    fn acknowledge(&mut self, source: Side, id: PacketId, qos: QoS, out: &mut Outputs<'_>) {
-        self.history.dequeued[source as usize] += 1;
-        let packet = if qos == QoS::ExactlyOnce { Packet::Pubrec(ack(id)) } else { Packet::Puback(ack(id)) };
-        self.write(source, &packet, out);
-    }
-
     fn write(&self, to: Side, packet: &Packet, out: &mut Outputs<'_>) {
-        // Acknowledgements and a checked filter can always be encoded.
+        // Acknowledgements, checked filters and a checked topic can always be encoded.
         let _ = encode(packet, self.terms[to as usize].version, out[to as usize]);
     }
 }

@@ -1,145 +1,157 @@
 //! Which messages a link carries, and what they are called at the other broker. PURE.
 
-use rookery_base::topics::matches;
-use rookery_broker::mqtt::codec::{Publish, QoS, RetainHandling, SubscribeFilter};
-use rookery_metadata::{Direction, LinkTraffic};
+use rookery_base::topics::{matches, overlap};
+use rookery_broker::mqtt::codec::{Publish, QoS};
+use rookery_metadata::{Link, LinkRule, Side};
 
-/// The user property that a message gets for each broker which it has left by a link.
-const VIA: &str = "rookery-via";
-/// Most links that one message may pass.
-const MAX_HOPS: usize = 8;
-
-/// One of a link's brokers. As a number, it is the index in a pair.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Side {
-    /// The broker that owns the link.
-    Local,
-    Remote,
-}
-
-impl Side {
-    pub const BOTH: [Self; 2] = [Self::Local, Self::Remote];
-
-    pub fn other(self) -> Self {
-        if self == Self::Local { Self::Remote } else { Self::Local }
-    }
-
-    /// For the link's owner.
-    pub fn name(self) -> &'static str {
-        if self == Self::Local { "this broker" } else { "the other broker" }
-    }
-}
-
-/// The topics of a link.
+/// A rule, as seen from a broker whose messages it carries.
 #[derive(Clone, Debug)]
-pub struct Topics {
-    prefixes: [String; 2],
-    /// The whole filter at each side from which the link carries messages.
-    filters: [Option<String>; 2],
-    /// The QoS that the link's owner wants.
+pub struct Source {
+    /// The whole filter at that broker.
+    pub filter: String,
     pub qos: QoS,
+    rule: LinkRule,
+}
+
+/// The topics of a link. Each pair has the local side first.
+#[derive(Clone, Debug, Default)]
+pub struct Topics {
+    sources: [Vec<Source>; 2],
+    /// See [`Link::former_filters`].
+    pub former: [Vec<String>; 2],
+    /// See [`Link::state_topic`].
+    pub state: [Option<String>; 2],
+    /// The highest QoS of the rules.
+    pub qos: QoS,
+    /// Whether the link may send a message to the other broker on a topic that it also receives from there.
+    pub is_two_way: bool,
+    pub copies_retained: bool,
 }
 
 impl Topics {
-    pub fn of(traffic: &LinkTraffic) -> Self {
-        let LinkTraffic { filter, direction, local_prefix, remote_prefix, qos } = traffic;
-        let filters = [(local_prefix, Direction::In), (remote_prefix, Direction::Out)]
-            .map(|(prefix, unused_by)| (*direction != unused_by).then(|| format!("{prefix}{filter}")));
-        let qos = QoS::from_u8(*qos).unwrap_or(QoS::ExactlyOnce);
-        Self { prefixes: [local_prefix.clone(), remote_prefix.clone()], filters, qos }
+    pub fn of(link: &Link) -> Self {
+        let former = |side| link.former_filters.iter().filter(move |(at, _)| *at == side).map(|(_, it)| it.clone());
+        Self {
+            former: Side::BOTH.map(|side| former(side).collect()),
+            state: Side::BOTH.map(|side| link.state_topic(side)),
+            copies_retained: link.options.copies_retained,
+            ..Self::of_rules(&Vec::from_iter(link.rules().cloned()))
+        }
     }
 
-    /// The filter at `side`, if the link carries messages from there.
-    pub fn filter(&self, side: Side) -> Option<&str> {
-        self.filters[side as usize].as_deref()
-    }
-
-    /// The link's subscription at `side`.
-    pub fn subscription(&self, side: Side) -> Option<SubscribeFilter> {
-        let (plain, retain_handling) = (SubscribeFilter::new(self.filter(side)?, self.qos), RetainHandling::Never);
-        Some(SubscribeFilter { no_local: true, retain_as_published: true, retain_handling, ..plain })
-    }
-
-    /// What a topic of `from` is called at the other side.
-    fn rename(&self, from: Side, topic: &str) -> Option<String> {
-        let [old, new] = [from, from.other()].map(|side| self.prefixes[side as usize].as_str());
-        let renamed = match topic.strip_prefix(old) {
-            _ if !matches(self.filter(from)?, topic) => return None,
-            Some(rest) => [new, rest].concat(),
-            // `site/#` also matches `site`.
-            None => new.strip_suffix('/')?.to_owned(),
+    fn of_rules(rules: &[LinkRule]) -> Self {
+        let qos = |rule: &LinkRule| QoS::from_u8(rule.qos).unwrap_or(QoS::ExactlyOnce);
+        let source = |side, rule: &LinkRule| {
+            Some(Source { filter: rule.source_filter(side)?, qos: qos(rule), rule: rule.clone() })
         };
-        Some(renamed).filter(|it| !it.is_empty())
+        let sources = Side::BOTH.map(|side| Vec::from_iter(rules.iter().filter_map(|rule| source(side, rule))));
+        let mut sent = rules.iter().filter_map(|rule| rule.destination_filter(Side::Remote));
+        let is_two_way = sent.any(|sent| sources[Side::Remote as usize].iter().any(|it| overlap(&sent, &it.filter)));
+        Self { sources, qos: rules.iter().map(qos).max().unwrap_or_default(), is_two_way, ..Self::default() }
     }
 
-    /// Gives a message of `from` its topics at the other side. Returns `false` if it has none there.
+    /// The rules that carry messages from `side`, in their order.
+    pub fn sources(&self, side: Side) -> &[Source] {
+        &self.sources[side as usize]
+    }
+
+    /// Whether the link carries any messages from `side`.
+    pub fn reads(&self, side: Side) -> bool {
+        !self.sources(side).is_empty()
+    }
+
+    /// Whether the link carries messages with this topic from `side`.
+    pub fn carries(&self, side: Side, topic: &str) -> bool {
+        self.sources(side).iter().any(|it| matches(&it.filter, topic))
+    }
+
+    /// What a topic of `from` is called at the other side, and the highest QoS of the rules that match it.
+    fn rename(&self, from: Side, topic: &str) -> Option<(String, QoS)> {
+        let mut matching = self.sources(from).iter().filter(|it| matches(&it.filter, topic));
+        let first = matching.next()?;
+        Some((first.rule.rename(from, topic)?, matching.fold(first.qos, |qos, it| qos.max(it.qos))))
+    }
+
+    /// Gives a message of `from` its topics and its QoS for the other side. Returns `false` if it has no topic there.
     pub fn translate(&self, from: Side, message: &mut Publish) -> bool {
-        let Some(topic) = self.rename(from, &message.topic) else { return false };
+        let Some((topic, qos)) = self.rename(from, &message.topic) else { return false };
         message.topic = topic;
-        // Only if this link will carry the response back.
-        if let Some(response) =
-            message.properties.response_topic.as_mut().filter(|_| self.filter(from.other()).is_some())
-            && let Some(renamed) = self.rename(from, response)
+        message.qos = message.qos.min(qos);
+        if let Some(response) = &mut message.properties.response_topic
+            && let Some(renamed) = self.response_topic(from, response)
         {
             *response = renamed;
         }
         true
     }
-}
 
-/// Notes in a message that it leaves the broker named `from` for the one named `to`. Returns `false` if it must stay,
-/// because it has left one of them before, or has passed too many links.
-pub fn add_hop(message: &mut Publish, from: &str, to: &str) -> bool {
-    let properties = &mut message.properties.user_properties;
-    let left = || properties.iter().filter(|(name, _)| name == VIA).map(|(_, broker)| broker);
-    let is_new = left().count() < MAX_HOPS && left().all(|broker| broker != from && broker != to);
-    properties.extend(is_new.then(|| (VIA.to_owned(), from.to_owned())));
-    is_new
+    /// The topic at the other side that this link carries back to `topic` at `from`.
+    fn response_topic(&self, from: Side, topic: &str) -> Option<String> {
+        let names = self.sources(from.other()).iter().filter_map(|it| it.rule.rename(from, topic));
+        names.into_iter().find(|name| self.rename(from.other(), name).is_some_and(|(back, _)| back == topic))
+    }
 }
 
 #[cfg(test)]
 pub mod tests {
+    use rookery_metadata::Direction;
+
     use super::*;
 
-    pub fn topics(filter: &str, direction: Direction, [local, remote]: [&str; 2]) -> Topics {
-        let (filter, local_prefix, remote_prefix) = (filter.into(), local.into(), remote.into());
-        Topics::of(&LinkTraffic { filter, direction, local_prefix, remote_prefix, qos: 2 })
+    /// Each rule is written as in mosquitto: the filter, the direction, the QoS and the prefixes. `_` is an empty text.
+    pub fn topics(rules: &[&str]) -> Topics {
+        let rule = |text: &&str| {
+            let mut words = text.split(' ').map(|it| it.replace('_', ""));
+            let [filter, direction, qos, local_prefix, remote_prefix] =
+                [(); 5].map(|()| words.next().unwrap_or_default());
+            let direction = match direction.as_str() {
+                "in" => Direction::In,
+                "out" => Direction::Out,
+                _ => Direction::Both,
+            };
+            LinkRule { filter, direction, local_prefix, remote_prefix, qos: qos.parse().unwrap() }
+        };
+        Topics::of_rules(&Vec::from_iter(rules.iter().map(rule)))
     }
 
     #[test]
     fn one_prefix_replaces_the_other() {
-        let both = topics("#", Direction::Both, ["here/", "sites/7/"]);
-        let renamed = ["here/a/b", "here/", "here", "herein", "a"].map(|topic| both.rename(Side::Local, topic));
-        assert_eq!(
-            renamed.each_ref().map(Option::as_deref),
-            [Some("sites/7/a/b"), Some("sites/7/"), Some("sites/7"), None, None]
-        );
-        assert_eq!(both.rename(Side::Remote, "sites/7/a").as_deref(), Some("here/a"));
-        let out = topics("#", Direction::Out, ["here/", ""]);
-        assert_eq!(
-            [out.rename(Side::Local, "here"), out.rename(Side::Local, "here/"), out.rename(Side::Remote, "a")],
-            [None, None, None]
-        );
-    }
-
-    #[test]
-    fn a_response_topic_is_renamed_if_the_response_comes_back_by_the_link() {
-        for (direction, response, there) in
-            [(Direction::Both, "t/r", "far/t/r"), (Direction::Both, "r", "r"), (Direction::Out, "t/r", "t/r")]
-        {
-            let mut message = Publish { topic: "t/1".into(), ..Publish::default() };
-            message.properties.response_topic = Some(response.into());
-            assert!(topics("t/+", direction, ["", "far/"]).translate(Side::Local, &mut message));
-            assert_eq!((&*message.topic, message.properties.response_topic.as_deref()), ("far/t/1", Some(there)));
+        for (rule, from, topic, renamed) in [
+            ("# both 2 here/ sites/7/", Side::Local, "here/a/b", Some("sites/7/a/b")),
+            ("# both 2 here/ sites/7/", Side::Local, "here/", Some("sites/7/")),
+            ("# both 2 here/ sites/7/", Side::Local, "here", Some("sites/7")),
+            ("# both 2 here/ sites/7/", Side::Local, "herein", None),
+            ("# both 2 here/ sites/7/", Side::Remote, "sites/7/a", Some("here/a")),
+            ("# out 2 here/", Side::Local, "here", None),
+            ("# out 2 here/", Side::Local, "here/", None),
+            ("# out 2 here/", Side::Remote, "a", None),
+            ("/# out 2 a b", Side::Local, "a/x", Some("b/x")),
+            ("_ in 2 lamp $aws/things/lamp", Side::Remote, "$aws/things/lamp", Some("lamp")),
+        ] {
+            assert_eq!(topics(&[rule]).rename(from, topic).map(|it| it.0).as_deref(), renamed, "{rule}: {topic}");
         }
     }
 
     #[test]
-    fn a_message_returns_to_no_broker_and_passes_eight_links_at_most() {
-        let mut message = Publish::default();
-        let passed = [("a", "b"), ("b", "a"), ("b", "c"), ("c", "a"), ("a", "d")]
-            .map(|(from, to)| add_hop(&mut message, from, to));
-        assert_eq!(passed, [true, false, true, false, false]);
-        assert_eq!((0..20).filter(|n| add_hop(&mut message, &n.to_string(), "z")).count(), MAX_HOPS - 2);
+    fn the_first_rule_names_a_message_and_the_highest_qos_holds() {
+        let topics = topics(&["a/# out 0 _ first/", "+/b out 1 _ second/"]);
+        let renamed = ["a/a", "a/b", "b/b"].map(|topic| topics.rename(Side::Local, topic).unwrap());
+        let renamed = renamed.each_ref().map(|(topic, qos)| (topic.as_str(), *qos as u8));
+        assert_eq!(renamed, [("first/a/a", 0), ("first/a/b", 1), ("second/b/b", 1)]);
+    }
+
+    #[test]
+    fn a_response_topic_is_renamed_if_the_response_comes_back_by_the_link() {
+        for (rules, response, there) in [
+            (&["t/+ both 2 _ far/"][..], "t/r", "far/t/r"),
+            (&["t/+ both 2 _ far/"], "r", "r"),
+            (&["t/+ out 2 _ far/"], "t/r", "t/r"),
+            (&["t/+ out 2 _ far/", "r in 2 _ back/"], "r", "back/r"),
+        ] {
+            let mut message = Publish { topic: "t/1".into(), ..Publish::default() };
+            message.properties.response_topic = Some(response.into());
+            assert!(topics(rules).translate(Side::Local, &mut message));
+            assert_eq!((&*message.topic, message.properties.response_topic.as_deref()), ("far/t/1", Some(there)));
+        }
     }
 }

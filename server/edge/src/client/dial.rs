@@ -19,6 +19,7 @@ use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 
 use super::ClientError;
 use super::options::{Options, ServerUrl, Trust};
+use super::pinned::Pinned;
 use super::text::read_text;
 use super::ws::WsStream;
 
@@ -60,7 +61,13 @@ pub async fn upgrade(
 /// # Errors
 /// A certificate or the key cannot be used.
 pub fn tls_config(trust: &Trust, identity: Option<(&str, &str)>) -> Result<ClientConfig, ClientError> {
-    with_roots(roots(trust)?, identity)
+    let roots = Arc::new(roots(trust)?);
+    let mut config = with_roots(roots.clone(), identity)?;
+    if let Trust::CaPem(pem) = trust {
+        let verifier = Pinned::new(pem, roots, config.crypto_provider().clone())?;
+        config.dangerous().set_certificate_verifier(Arc::new(verifier));
+    }
+    Ok(config)
 }
 
 /// Checks a client's certificates and its private key, as PEM.
@@ -68,10 +75,10 @@ pub fn tls_config(trust: &Trust, identity: Option<(&str, &str)>) -> Result<Clien
 /// # Errors
 /// They cannot be used.
 pub fn check_identity(chain: &str, key: &str) -> Result<(), ClientError> {
-    with_roots(RootCertStore::empty(), Some((chain, key))).map(drop)
+    with_roots(Arc::new(RootCertStore::empty()), Some((chain, key))).map(drop)
 }
 
-fn with_roots(roots: RootCertStore, identity: Option<(&str, &str)>) -> Result<ClientConfig, ClientError> {
+fn with_roots(roots: Arc<RootCertStore>, identity: Option<(&str, &str)>) -> Result<ClientConfig, ClientError> {
     let provider = Arc::new(crypto_provider());
     let config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()

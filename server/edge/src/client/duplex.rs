@@ -5,7 +5,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf as _, BytesMut};
-use rookery_broker::mqtt::codec::{Packet, split};
+use rookery_broker::mqtt::codec::{MOST_HEADER, Packet, packet_len, split};
 use tokio::io::AsyncReadExt as _;
 use tokio::time::{Sleep, sleep};
 
@@ -15,19 +15,31 @@ use super::silence::{PING_EVERY, SILENT_PERIODS, Silence};
 
 /// The first byte of a PINGRESP.
 const PINGRESP: u8 = 0xd0;
+/// So much is kept of a packet that is too large: enough for the longest topic and the packet identifier of a PUBLISH.
+const HEAD_BYTES: usize = MOST_HEADER + 2 + u16::MAX as usize + 2;
+
+/// A packet from the server.
+pub struct Frame {
+    pub first_byte: u8,
+    pub body: BytesMut,
+    /// Whether the packet is larger than [`Duplex::max_packet`]. Then `body` has only its beginning.
+    pub is_cut: bool,
+}
 
 pub struct Duplex {
     connection: Connection,
     period: Duration,
     next_ping: Pin<Box<Sleep>>,
     silence: Silence,
+    /// Bytes of a cut packet that have yet to be discarded.
+    to_skip: usize,
 }
 
 impl Duplex {
     pub fn new(connection: Connection) -> Self {
         let longest = ping_after(connection.keep_alive);
         let period = if connection.keep_alive.is_zero() { longest } else { longest.min(PING_EVERY) };
-        Self { connection, period, next_ping: Box::pin(sleep(period)), silence: Silence::default() }
+        Self { connection, period, next_ping: Box::pin(sleep(period)), silence: Silence::default(), to_skip: 0 }
     }
 
     /// The largest packet that the server may send, bytes.
@@ -64,23 +76,64 @@ impl Duplex {
         stream.as_mut().poll_flush(cx).map_err(ClientError::lost)
     }
 
-    /// The first byte and the body of the next packet.
-    pub fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Result<(u8, BytesMut), ClientError>> {
+    /// The next packet.
+    pub fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Result<Frame, ClientError>> {
         let Connection { stream, input, max_packet, .. } = &mut self.connection;
         loop {
-            if let Some(frame) = split(input, *max_packet).map_err(ClientError::Decode)? {
+            let skipped = self.to_skip.min(input.len());
+            input.advance(skipped);
+            self.to_skip -= skipped;
+            // MQTT 3.1.1 cannot tell a server the limit, and the server would send the packet on each connection.
+            if let Some(total) = packet_len(input).filter(|total| *total > *max_packet) {
+                if input.len() >= HEAD_BYTES.min(total) {
+                    let mut body = input.split_to(HEAD_BYTES.min(total));
+                    self.to_skip = total - body.len();
+                    let first_byte = body.get_u8();
+                    // The last byte of the Remaining Length has no continuation bit.
+                    while body.get_u8() & 0x80 != 0 {}
+                    return Poll::Ready(Ok(Frame { first_byte, body, is_cut: true }));
+                }
+            } else if let Some(frame) = split(input, *max_packet).map_err(ClientError::Decode)? {
                 let mut bytes = input.split_to(frame.total);
                 bytes.advance(frame.total - frame.body(&bytes).len());
                 if frame.first_byte == PINGRESP {
                     self.silence.answered();
                 }
-                return Poll::Ready(Ok((frame.first_byte, bytes)));
+                return Poll::Ready(Ok(Frame { first_byte: frame.first_byte, body: bytes, is_cut: false }));
             }
             input.reserve(READ_BYTES);
             match ready!(pin!(stream.read_buf(input)).poll(cx)).map_err(ClientError::lost)? {
                 0 => return Poll::Ready(Err(ClientError::Closed)),
                 _ => self.silence.heard(),
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+
+    use rookery_broker::mqtt::codec::{QoS, Version, encode};
+
+    use super::*;
+    use crate::client::message;
+
+    #[tokio::test]
+    async fn a_packet_that_is_too_large_is_cut_and_the_next_one_is_whole() {
+        let mut bytes = BytesMut::new();
+        for size in [3 * HEAD_BYTES, 1] {
+            let packet = Packet::Publish(Box::new(message("t", vec![7; size], QoS::AtMostOnce)));
+            encode(&packet, Version::V311, &mut bytes).unwrap();
+        }
+        let (near, mut far) = tokio::io::duplex(1000);
+        tokio::spawn(async move { tokio::io::AsyncWriteExt::write_all(&mut far, &bytes).await });
+        let mut connection = Connection::new(Box::pin(near), Version::V311, Duration::ZERO);
+        connection.max_packet = 2 * HEAD_BYTES;
+        let mut duplex = Duplex::new(connection);
+        for is_cut in [true, false] {
+            let frame = poll_fn(|cx| duplex.poll_frame(cx)).await.unwrap();
+            assert_eq!((frame.first_byte, &frame.body[..4], frame.is_cut), (0x30, &[0, 1, b't', 7][..], is_cut));
         }
     }
 }

@@ -10,6 +10,7 @@ mod dial;
 mod duplex;
 mod error;
 mod options;
+mod pinned;
 mod silence;
 mod text;
 mod ws;
@@ -26,7 +27,7 @@ use bytes::Bytes;
 pub use connection::Connection;
 pub use dial::system_authorities;
 pub use dial::{check_identity, loopback_name, tls_config, upgrade, websocket_request};
-pub use duplex::Duplex;
+pub use duplex::{Duplex, Frame};
 pub use error::ClientError;
 pub use options::{Options, Scheme, ServerUrl, Trust};
 use rookery_broker::mqtt::codec::{

@@ -12,6 +12,9 @@ use tonic::Status;
 use crate::numbered::decode;
 use crate::{Peer, Query, clients};
 
+/// Stands for the last fields of [`LinkProgress`], which 0.2.0 does not send.
+const LATER_FIELDS: [u8; 3] = [0; 3];
+
 /// A link that a node runs. Fields are only ever appended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SeenLink {
@@ -40,6 +43,12 @@ pub struct LinkProgress {
     pub messages: [LinkCounts; 2],
     /// When something last went wrong, and what.
     pub error: Option<(UnixMillis, String)>,
+    /// Rejected messages that the link's broker keeps.
+    pub dead_letters: u64,
+    /// Whether the last connection to the other broker had MQTT 3.1.1.
+    pub is_mqtt_311: bool,
+    /// What keeps the connected link from doing all that its owner has asked for.
+    pub warnings: Vec<String>,
 }
 
 /// What became of the messages of one direction.
@@ -47,7 +56,7 @@ pub struct LinkProgress {
 pub struct LinkCounts {
     /// Their destination has acknowledged them, or they were sent with QoS 0.
     pub carried: u64,
-    /// Dropped, because their destination will never take them.
+    /// Set aside or dropped, because their destination will never take them.
     pub refused: u64,
     /// Left out, because they have been at their destination before.
     pub looped: u64,
@@ -66,6 +75,6 @@ impl Query for LinkStatus {
 
     async fn send(self, to: Peer<'_>) -> Result<Self::Reply, Status> {
         let response = clients::call(to, Asked::Links(Bytes::copy_from_slice(&self.0.0.to_be_bytes()))).await?;
-        response.links.iter().map(|link| decode(link)).collect()
+        response.links.iter().map(|link| decode(&[&link[..], &LATER_FIELDS].concat())).collect()
     }
 }

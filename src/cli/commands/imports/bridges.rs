@@ -1,51 +1,51 @@
-//! Turns a bridge of mosquitto into links, one for each `topic`.
+//! Turns a bridge of mosquitto into a link, with a rule for each `topic`.
 
 use rookery_base::text::tidy_pem;
-use rookery_proto::admin::CreateLinkRequest;
+use rookery_base::topics::{bridge_of_state_topic, validate_filter};
+use rookery_proto::admin::{CreateLinkRequest, LinkRule};
 
 use super::conf::{Files, Line, Section, first_word};
 use super::plan::Plan;
 use crate::cli::args::with_port;
+use crate::cli::commands::links::parse_rule;
 
 /// The options that are carried over, or that a link does not need.
 const KNOWN: &str = "connection address addresses topic username remote_username password remote_password clientid \
-    remote_clientid bridge_cafile bridge_certfile bridge_keyfile bridge_protocol_version try_private restart_timeout \
-    keepalive_interval local_clientid local_password";
+    remote_clientid bridge_cafile bridge_certfile bridge_keyfile bridge_protocol_version bridge_alpn try_private \
+    notifications notifications_local_only notification_topic restart_timeout keepalive_interval local_clientid \
+    local_password";
+/// Where mosquitto publishes the state of a bridge, unless `notification_topic` is set.
+const STATE_TOPIC: &str = "$SYS/broker/connection/${clientid}/state";
 
 impl Plan {
     pub(super) fn add_bridge(&mut self, files: &dyn Files, bridge: &Section) -> Result<(), String> {
         let head = &bridge.0[0];
-        if let Some(line) = bridge.line(&["bridge_psk", "bridge_alpn"]) {
+        if let Some(line) = bridge.line(&["bridge_psk"]) {
             self.left_out.push(line.says(format!("bridge {}: a link has nothing like {}", head.value(), line.key())));
             return Ok(());
         }
-        let server = self.server(files, bridge)?;
-        for (line, number) in bridge.0.iter().filter(|line| line.key() == "topic").zip(1..) {
-            let mut link = CreateLinkRequest { name: self.free_name(head.value()), ..server.clone() };
-            // Each link has a connection of its own.
-            if number > 1 && !link.client_id.is_empty() {
-                link.client_id += &format!("-{number}");
-            }
-            match with_topic(link, line.value()) {
+        let mut link = CreateLinkRequest { name: self.free_name(head.value()), ..self.server(files, bridge)? };
+        for line in bridge.0.iter().filter(|line| line.key() == "topic") {
+            match rule(line.value()) {
+                Ok(rule) => link.rules.push(rule),
                 Err(why) => self.left_out.push(line.says(why)),
-                Ok(link) => {
-                    let CreateLinkRequest {
-                        name, local_prefix, filter, direction, url, mqtt_version, client_id, ..
-                    } = &link;
-                    let id = if client_id.is_empty() {
-                        "a new client ID".to_owned()
-                    } else {
-                        format!("client ID {client_id}")
-                    };
-                    self.makes.push(format!(
-                        "link {name}: {local_prefix}{filter} {direction}, {url}, MQTT {mqtt_version}, {id}"
-                    ));
-                    self.links.push(link);
-                }
             }
         }
         let unknown = bridge.0.iter().filter(|line| !KNOWN.split(' ').any(|key| key == line.key()));
         self.left_out.extend(unknown.map(|line| line.says(line.key())));
+        if link.rules.is_empty() {
+            self.left_out.push(head.says(format!("bridge {}: it has no topic that a link can carry", head.value())));
+            return Ok(());
+        }
+        if !is_off(bridge, "notifications") {
+            link.state_topic = bridge.value("notification_topic").unwrap_or(STATE_TOPIC).to_owned();
+            link.state_local_only = matches!(bridge.value("notifications_local_only"), Some("true" | "1"));
+        }
+        let CreateLinkRequest { name, url, mqtt_version, client_id, rules, .. } = &link;
+        let id = if client_id.is_empty() { "a new client ID".to_owned() } else { format!("client ID {client_id}") };
+        let rules = rules.iter().map(|it| format!("{}{} {}", it.local_prefix, it.filter, it.direction));
+        self.makes.push(format!("link {name}: {}; {url}, MQTT {mqtt_version}, {id}", Vec::from_iter(rules).join(", ")));
+        self.links.push(link);
         Ok(())
     }
 
@@ -60,8 +60,7 @@ impl Plan {
         // A bundle of all public authorities is too large, and nodes trust those anyway.
         let ca =
             Some(pem("bridge_cafile")?).filter(|it| it.matches("BEGIN CERTIFICATE").count() < 50).unwrap_or_default();
-        // Only with MQTT 5 can a link ask not to get its own messages back.
-        let is_old = bridge.value("bridge_protocol_version").is_some_and(|it| it.starts_with("mqttv3"));
+        let is_old = bridge.value("bridge_protocol_version") != Some("mqttv50");
         Ok(CreateLinkRequest {
             url: format!("{}://{}", if has_tls { "mqtts" } else { "mqtt" }, with_port(first, 1883)),
             mqtt_version: if is_old { "3.1.1" } else { "5.0" }.to_owned(),
@@ -71,6 +70,9 @@ impl Plan {
             ca,
             certificate: pem("bridge_certfile")?,
             key: pem("bridge_keyfile")?,
+            alpn: if has_tls { text(&["bridge_alpn"]) } else { String::new() },
+            no_bridge_bit: is_old && is_off(bridge, "try_private"),
+            copy_retained: true,
             ..CreateLinkRequest::default()
         })
     }
@@ -86,30 +88,22 @@ impl Plan {
     }
 }
 
-/// Reads `PATTERN [DIRECTION [QOS [LOCAL-PREFIX [REMOTE-PREFIX]]]]`.
-fn with_topic(mut link: CreateLinkRequest, text: &str) -> Result<CreateLinkRequest, &'static str> {
-    let mut words = text.split_whitespace().map(|word| if word == "\"\"" { "" } else { word });
-    let [filter, direction, qos, local_prefix, remote_prefix] =
-        ["", "out", "0", "", ""].map(|usual| words.next().unwrap_or(usual).to_owned());
-    let direction = direction.to_lowercase();
-    if !["in", "out", "both"].contains(&&*direction) || !["0", "1", "2"].contains(&&*qos) {
-        return Err("a bridge's topic needs the form PATTERN DIRECTION QOS, without spaces in the pattern");
+fn is_off(bridge: &Section, option: &str) -> bool {
+    matches!(bridge.value(option), Some("false" | "0"))
+}
+
+/// The rule for the value of a `topic` option.
+fn rule(text: &str) -> Result<LinkRule, String> {
+    let rule = parse_rule(text)?;
+    let [local, remote] = [&rule.local_prefix, &rule.remote_prefix].map(|prefix| format!("{prefix}{}", rule.filter));
+    for filter in [&local, &remote] {
+        validate_filter(filter).map_err(|why| format!("the filter {filter:?}: {why}"))?;
+        if filter.starts_with("$share/") {
+            return Err("a link reads no shared subscription".to_owned());
+        }
     }
-    if filter.is_empty() || [&local_prefix, &remote_prefix].iter().any(|it| !it.is_empty() && !it.ends_with('/')) {
-        return Err("a bridge needs a pattern, and prefixes that end with a slash");
+    if local.split('/').next() == Some("$SYS") && bridge_of_state_topic(&local).is_none() {
+        return Err("a link carries nothing from or to this broker's $SYS".to_owned());
     }
-    if [&local_prefix, &remote_prefix].iter().any(|prefix| format!("{prefix}{filter}").starts_with("$SYS")) {
-        return Err("a link does not carry topics below $SYS");
-    }
-    if direction == "both" {
-        link.mqtt_version = "5.0".to_owned();
-    }
-    Ok(CreateLinkRequest {
-        filter,
-        direction,
-        qos: Some(if qos == "2" { 2 } else { 1 }),
-        local_prefix,
-        remote_prefix,
-        ..link
-    })
+    Ok(LinkRule { qos: rule.qos.or(Some(0)), ..rule })
 }

@@ -25,6 +25,7 @@ const OF_BRIDGE: &[&str] = &[
     "restart_timeout",
     "keepalive_interval",
     "notifications",
+    "notifications_local_only",
     "notification_topic",
     "notifications_local_only",
     "idle_timeout",

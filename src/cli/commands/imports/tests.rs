@@ -49,17 +49,10 @@ fn a_plan_says_what_it_makes_and_what_it_leaves_out() {
             "ACL for all users: publish ${username}/${clientid}; subscribe ${clientid}",
             "anonymous clients: subscribe news, ${clientid}",
             "forbidden messages are dropped, and their clients stay connected",
-            "link to-hq-1: a/# both, mqtt://hq:1883, MQTT 5.0, client ID site",
-            "link to-hq-2: b out, mqtt://hq:1883, MQTT 5.0, client ID site-2",
+            "link to-hq-1: a/# both, b out, x in; mqtt://hq:1883, MQTT 3.1.1, client ID site",
         ]
     );
-    assert_eq!(
-        plan.left_out[..2],
-        [
-            "the topics of users without a password: bob",
-            "conf, line 8: a bridge needs a pattern, and prefixes that end with a slash",
-        ]
-    );
+    assert_eq!(plan.left_out[..1], ["the topics of users without a password: bob",]);
     assert_eq!(plan.needs[0], r#"listeners.mqtt = ["[::]:1"]"#);
     assert!(plan.needs.last().unwrap().starts_with("outbound.allow with the address of hq"));
     let own = plan.users[0].topics.clone().unwrap();

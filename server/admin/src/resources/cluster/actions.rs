@@ -35,6 +35,7 @@ use crate::api::health::Seen;
 use crate::api::{
     Access, ApiError, ApiErrorKind, ApiResult, BackupAsked, BackupFailure, BackupPart, Call, Caller, rfc3339,
 };
+use crate::resources::links::actions::warnings as bridge_warnings;
 use crate::resources::tokens::actions::{made_before, warning_of_expiry};
 
 const OPERATOR: Access = Access::ADMIN.of_cluster();
@@ -55,7 +56,8 @@ const MAX_JOIN_USES: u32 = 1000;
 pub async fn status(call: Call, _: admin::StatusRequest) -> ApiResult<admin::StatusReply> {
     let caller = call.read(OBSERVER).await?;
     let cluster = &caller.cluster;
-    let (mut reports, drops) = tokio::join!(reports(&caller), drops::warnings(&caller));
+    let (mut reports, drops, bridges) =
+        tokio::join!(reports(&caller), drops::warnings(&caller), bridge_warnings(&caller));
     if caller.is_viewer() {
         reports.values_mut().flatten().for_each(backlog::hide_errors);
     }
@@ -70,6 +72,7 @@ pub async fn status(call: Call, _: admin::StatusRequest) -> ApiResult<admin::Sta
             seen.warnings(),
             cluster.warnings(),
             drops,
+            bridges,
             warning_of_expiry(caller.service()).into_iter().collect(),
         ]
         .concat(),

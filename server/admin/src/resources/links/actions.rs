@@ -1,27 +1,33 @@
 //! Actions on links. The metadata has their settings. All live nodes are asked how they go.
 
+mod paths;
+mod rules;
 mod server;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use rookery_base::ids::{BrokerId, LinkId};
+use rookery_base::level::Level;
+use rookery_edge::local::runner;
 use rookery_edge::outbound::without_secrets;
-use rookery_metadata::{CommandBody, Direction, Link, LinkChange, LinkTraffic, Name, Remote};
+use rookery_metadata::{CommandBody, Link, LinkChange, LinkOptions, LinkPatch, Name, Remote};
 use rookery_proto::admin::{self, CreateLinkRequest, LinkRequest, UpdateLinkRequest};
 use rookery_query::status::{LinkProgress, LinkStatus, SeenLink};
 
-use self::server::{VERSIONS, server};
-use crate::api::filters::check_queued;
-use crate::api::parse::{BrokerRef, name_in, name_of, word};
+use self::server::server;
+use crate::api::parse::{BrokerRef, name_in};
 use crate::api::{Access, ApiError, ApiErrorKind, ApiResult, Call, Caller, Listed, broker_by_id, rfc3339};
 
-const DIRECTIONS: [(&str, Direction); 3] = [("out", Direction::Out), ("in", Direction::In), ("both", Direction::Both)];
 /// How long a change waits until the link is connected. Long enough for a failover, in case its node has just died.
 const CONNECTS_WITHIN: Duration = Duration::from_secs(8);
 /// It does not wait for more failed attempts than this.
 const ATTEMPTS: u32 = 3;
 /// How often the nodes are asked meanwhile.
 const ASK_EVERY: Duration = Duration::from_millis(50);
+/// Most links that the status of the cluster names.
+const NAMED_LINKS: usize = 5;
 
 fn command(change: LinkChange) -> ApiResult<CommandBody> {
     Ok(CommandBody::Link(Box::new(change)))
@@ -29,63 +35,146 @@ fn command(change: LinkChange) -> ApiResult<CommandBody> {
 
 pub async fn create(call: Call, r: CreateLinkRequest) -> ApiResult<admin::Link> {
     let (of, name) = (BrokerRef::parse(&r.namespace, &r.broker)?, name_in("name", &r.name)?);
-    let CreateLinkRequest { url, mqtt_version, client_id, user_name, password, ca, certificate, key, .. } = r;
-    let given =
-        UpdateLinkRequest { url, mqtt_version, client_id, user_name, password, ca, certificate, key, ..<_>::default() };
-    let direction = word("direction", &r.direction, &DIRECTIONS)?.unwrap_or(Direction::Out);
-    let qos = r.qos.map_or(2, |qos| u8::try_from(qos).unwrap_or(u8::MAX));
-    let traffic =
-        LinkTraffic { filter: r.filter, direction, local_prefix: r.local_prefix, remote_prefix: r.remote_prefix, qos };
-    let to_namespace = if r.to_namespace.is_empty() { &r.namespace } else { &r.to_namespace };
+    let CreateLinkRequest { filter, direction, local_prefix, remote_prefix, qos, .. } = r;
+    let single = admin::LinkRule { filter, direction, local_prefix, remote_prefix, qos };
+    let given = UpdateLinkRequest {
+        namespace: r.namespace,
+        to_namespace: r.to_namespace,
+        to_broker: r.to_broker,
+        url: r.url,
+        mqtt_version: r.mqtt_version,
+        client_id: r.client_id,
+        user_name: r.user_name,
+        password: r.password,
+        ca: r.ca,
+        certificate: r.certificate,
+        key: r.key,
+        alpn: r.alpn,
+        no_bridge_bit: r.no_bridge_bit,
+        ..<_>::default()
+    };
+    let is_single = single != admin::LinkRule::default();
+    let all = if r.rules.is_empty() { std::slice::from_ref(&single) } else { &r.rules };
     let about = |it: &Caller| {
-        let to = if r.to_broker.is_empty() {
-            without_secrets(&given.url)
-        } else {
-            format!("{to_namespace}/{}", r.to_broker)
-        };
-        let (filter, direction) = (&traffic.filter, name_of(direction, &DIRECTIONS));
-        it.about_broker(&of).with(format!("name={name}, filter={filter}, direction={direction}, to={to}"))
+        it.about_broker(&of).with(format!("name={name}, {}, to={}", rules::summary(all), destination(&given)))
     };
     let caller = call.change(Access::USER, "create link", &r.request_id, about).await?;
     let (id, broker) = (LinkId(caller.rng.u128()), caller.broker(&of)?.id);
-    check_queued(&format!("{}{}", traffic.local_prefix, traffic.filter))?;
-    let remote = if !given.url.is_empty() && r.to_broker.is_empty() && r.to_namespace.is_empty() {
-        Remote::Server(server(&caller, id, &given, None)?)
-    } else if !r.to_broker.is_empty() && given == UpdateLinkRequest::default() {
-        Remote::Broker(caller.broker(&BrokerRef::parse(to_namespace, &r.to_broker)?)?.id)
-    } else {
-        return Err(ApiError::invalid("give either a broker of this cluster, without credentials, or a URL"));
+    if is_single != r.rules.is_empty() {
+        return Err(ApiError::invalid("give either a filter or a list of rules"));
+    }
+    let mut further_rules = rules::parse(all)?;
+    let first_rule = further_rules.remove(0);
+    let remote = remote(&caller, id, &given, None)?.ok_or_else(no_destination)?;
+    let options = LinkOptions {
+        copies_retained: r.copy_retained,
+        state_topic: r.state_topic,
+        is_state_local: r.state_local_only,
     };
-    let change = LinkChange::Create { id, broker, name: name.clone(), traffic, remote };
+    let change = LinkChange::Create { id, broker, name: name.clone(), first_rule, remote, further_rules, options };
     let (index, _) = caller.write(|| command(change)).await?;
     settled(&caller.after(index).await?, broker, &name, "created").await
+}
+
+fn to_namespace(r: &UpdateLinkRequest) -> &str {
+    if r.to_namespace.is_empty() { &r.namespace } else { &r.to_namespace }
+}
+
+/// For the audit log.
+fn destination(r: &UpdateLinkRequest) -> String {
+    if r.to_broker.is_empty() { without_secrets(&r.url) } else { format!("{}/{}", to_namespace(r), r.to_broker) }
+}
+
+fn no_destination() -> ApiError {
+    ApiError::invalid("give either a broker of this cluster, without credentials, or a URL")
+}
+
+/// The other broker that `r` names, if any.
+fn remote(caller: &Caller, id: LinkId, r: &UpdateLinkRequest, before: Option<&Link>) -> ApiResult<Option<Remote>> {
+    let of_server = [&r.url, &r.mqtt_version, &r.client_id, &r.user_name, &r.password, &r.ca, &r.certificate, &r.key];
+    let has_server = of_server.iter().any(|it| !it.is_empty()) || !r.alpn.is_empty() || r.no_bridge_bit;
+    let has_broker = !r.to_broker.is_empty() || !r.to_namespace.is_empty();
+    Ok(match (has_server, has_broker) {
+        (false, false) => None,
+        (true, false) if !r.url.is_empty() => {
+            Some(Remote::Server(server(caller, id, r, before.and_then(Link::server))?))
+        }
+        (false, true) if !r.to_broker.is_empty() => {
+            Some(Remote::Broker(caller.broker(&BrokerRef::parse(to_namespace(r), &r.to_broker)?)?.id))
+        }
+        _ => return Err(no_destination()),
+    })
 }
 
 pub async fn list(call: Call, r: admin::ListLinksRequest) -> ApiResult<Listed<admin::Link>> {
     let of = BrokerRef::parse(&r.namespace, &r.broker)?;
     let caller = call.read(Access::VIEWER).await?;
     let broker = caller.broker(&of)?.id;
-    let page = caller.page(&r.after, r.most).of_few(caller.state.links_of(broker), |it| it.name.as_str())?;
-    let seen = Seen::ask(&caller, broker).await;
-    Ok(page.map(|link| message(&caller, link, &seen)))
+    let is_listed =
+        |link: &Link| if r.incoming { link.remote == Remote::Broker(broker) } else { link.broker == broker };
+    // Links of different brokers may have the same name.
+    let key = |link: &Link| if r.incoming { format!("{}/{}", link.name, link.id) } else { link.name.to_string() };
+    let links = Vec::from_iter(caller.state.links().filter(|link| is_listed(link)));
+    let page = caller.page(&r.after, r.most).of_few(links.iter().map(|link| (key(link), link)), |it| &it.0)?;
+    let seen = Seen::ask(&caller, links.iter().map(|link| link.broker).collect()).await;
+    Ok(page.map(|(_, link)| message(&caller, link, &seen)))
 }
 
 pub async fn describe(call: Call, r: LinkRequest) -> ApiResult<admin::Link> {
     let (of, name) = (BrokerRef::parse(&r.namespace, &r.broker)?, name_in("name", &r.name)?);
     let caller = call.read(Access::VIEWER).await?;
     let link = caller.state.find_link(caller.broker(&of)?.id, &name)?;
-    Ok(message(&caller, link, &Seen::ask(&caller, link.broker).await))
+    Ok(described(&caller, link, &Seen::ask(&caller, [link.broker].into()).await))
 }
 
 pub async fn update(call: Call, r: UpdateLinkRequest) -> ApiResult<admin::Link> {
     let (of, name) = (BrokerRef::parse(&r.namespace, &r.broker)?, name_in("name", &r.name)?);
-    let about = |it: &Caller| it.about_broker(&of).with(format!("name={name}, to={}", without_secrets(&r.url)));
+    let about = |it: &Caller| {
+        let changes = [
+            Some(format!("name={name}")),
+            (!r.rules.is_empty()).then(|| rules::summary(&r.rules)),
+            (!r.url.is_empty() || !r.to_broker.is_empty()).then(|| format!("to={}", destination(&r))),
+            r.copy_retained.map(|it| format!("copy_retained={it}")),
+            r.state_topic.as_ref().map(|it| format!("state_topic={it}")),
+            r.state_local_only.map(|it| format!("state_local_only={it}")),
+        ];
+        it.about_broker(&of).with(Vec::from_iter(changes.into_iter().flatten()).join(", "))
+    };
     let caller = call.change(Access::USER, "update link", &r.request_id, about).await?;
     let link = caller.state.find_link(caller.broker(&of)?.id, &name)?;
-    let server = server(&caller, link.id, &r, link.server())?;
-    let (index, _) =
-        caller.write(|| command(LinkChange::SetServer { broker: link.broker, id: link.id, server })).await?;
-    settled(&caller.after(index).await?, link.broker, &name, "changed").await
+    let remote = remote(&caller, link.id, &r, Some(link))?;
+    if remote.is_none() {
+        check_covered(&caller, link)?;
+    }
+    let patch = LinkPatch {
+        rules: if r.rules.is_empty() { None } else { Some(rules::parse(&r.rules)?) },
+        remote,
+        copies_retained: r.copy_retained,
+        is_state_local: r.state_local_only.or(r.state_topic.as_ref().is_some_and(String::is_empty).then_some(false)),
+        state_topic: r.state_topic,
+    };
+    let (broker, id) = (link.broker, link.id);
+    let change = match patch {
+        _ if patch == LinkPatch::default() => return Err(ApiError::invalid("name something to change")),
+        LinkPatch {
+            remote: Some(Remote::Server(server)),
+            rules: None,
+            copies_retained: None,
+            state_topic: None,
+            is_state_local: None,
+        } if caller.state.level() < Level::LINK_RULES => LinkChange::SetServer { broker, id, server },
+        patch => LinkChange::Update { broker, id, patch },
+    };
+    let (index, _) = caller.write(|| command(change)).await?;
+    settled(&caller.after(index).await?, broker, &name, "changed").await
+}
+
+/// A caller must not make a link read from or write to a broker that the caller's token does not cover.
+fn check_covered(caller: &Caller, link: &Link) -> ApiResult<()> {
+    if matches!(link.remote, Remote::Broker(other) if name_of_broker(caller, other).is_none()) {
+        return Err(ApiError::precondition("the bridge's other broker was deleted, or the token does not cover it"));
+    }
+    Ok(())
 }
 
 pub async fn pause(call: Call, r: LinkRequest) -> ApiResult<admin::Link> {
@@ -102,8 +191,8 @@ async fn set_paused(call: Call, r: LinkRequest, paused: bool) -> ApiResult<admin
     let about = |it: &Caller| it.about_broker(&of).setting("name", Some(&name));
     let caller = call.change(Access::USER, action, &r.request_id, about).await?;
     let link = caller.state.find_link(caller.broker(&of)?.id, &name)?;
-    if !paused && matches!(link.remote, Remote::Broker(other) if name_of_broker(&caller, other).is_none()) {
-        return Err(ApiError::precondition("the bridge's other broker was deleted, or the token does not cover it"));
+    if !paused {
+        check_covered(&caller, link)?;
     }
     let (index, _) =
         caller.write(|| command(LinkChange::SetPaused { broker: link.broker, name: name.clone(), paused })).await?;
@@ -124,9 +213,9 @@ async fn settled(caller: &Caller, broker: BrokerId, name: &Name, done: &str) -> 
         (caller.state.find_link(broker, name)?, "its node or the other broker has not responded yet".to_owned());
     let wait = async {
         loop {
-            let seen = Seen::ask(&caller.seeing(caller.service().view()), broker).await;
+            let seen = Seen::ask(&caller.seeing(caller.service().view()), [broker].into()).await;
             match seen.of(link).map(|it| &it.progress) {
-                Some(it) if link.paused || it.qos.is_some() => return Some(message(caller, link, &seen)),
+                Some(it) if link.paused || it.qos.is_some() => return Some(described(caller, link, &seen)),
                 Some(LinkProgress { failures: failures @ 1.., error: Some((_, error)), .. }) => {
                     why = format!("it is not connected, and tries again ({error})");
                     if *failures >= ATTEMPTS {
@@ -142,19 +231,38 @@ async fn settled(caller: &Caller, broker: BrokerId, name: &Name, done: &str) -> 
     settled.ok_or_else(|| ApiError::new(ApiErrorKind::NotEverywhere, format!("link {name} was {done}, but {why}")))
 }
 
-/// What the nodes say of a broker's links.
+/// For the status of the cluster: the links that are down, or have dead letters.
+pub async fn warnings(caller: &Caller) -> Vec<String> {
+    let running = caller.state.links().filter_map(|it| Some((runner(&caller.state, it.broker, it.id.0)?, it.broker)));
+    let asked = BTreeSet::from_iter(running).into_iter();
+    let replies = join_all(asked.map(|(node, broker)| caller.queries.ask(node, LinkStatus(broker)))).await;
+    let seen = Seen { links: replies.into_iter().flatten().flatten().collect(), all_answered: false };
+    let mut all = caller.state.links().filter_map(|link| {
+        let what = match seen.of(link)?.progress {
+            LinkProgress { failures: ATTEMPTS.., .. } if !link.paused => "keeps failing".to_owned(),
+            LinkProgress { dead_letters: count @ 1.., .. } => format!("has dead letters ({count})"),
+            _ => return None,
+        };
+        let broker = name_of_broker(caller, link.broker)?;
+        Some(format!("bridge {} of broker {broker} {what}: see `rookery link describe`", link.name))
+    });
+    let mut warnings = Vec::from_iter(all.by_ref().take(NAMED_LINKS));
+    warnings.extend(all.next().map(|_| "further bridges keep failing, or have dead letters".to_owned()));
+    warnings
+}
+
+/// What the nodes say of the links of some brokers.
 struct Seen {
     links: Vec<SeenLink>,
     all_answered: bool,
 }
 
 impl Seen {
-    async fn ask(caller: &Caller, broker: BrokerId) -> Self {
-        let has_any = caller.state.links_of(broker).next().is_some();
-        let nodes = if has_any { caller.live_nodes() } else { Vec::new() };
-        let replies = caller.queries.ask_all(nodes, LinkStatus(broker)).await;
-        let links: Vec<_> = replies.by_node.into_values().flatten().collect();
-        Self { links, all_answered: replies.silent.is_empty() }
+    async fn ask(caller: &Caller, brokers: BTreeSet<BrokerId>) -> Self {
+        let asked = brokers.into_iter().map(|broker| caller.queries.ask_all(caller.live_nodes(), LinkStatus(broker)));
+        let replies = join_all(asked).await;
+        let all_answered = replies.iter().all(|it| it.silent.is_empty());
+        Self { links: replies.into_iter().flat_map(|it| it.by_node.into_values().flatten()).collect(), all_answered }
     }
 
     fn of(&self, link: &Link) -> Option<&SeenLink> {
@@ -167,6 +275,20 @@ impl Seen {
 fn name_of_broker(caller: &Caller, id: BrokerId) -> Option<String> {
     let (namespace, broker) = broker_by_id(&caller.state, id).ok().filter(|(namespace, _)| caller.covers(namespace))?;
     Some(format!("{}/{}", namespace.name, broker.name))
+}
+
+/// With the warning that takes too long to find for a whole list.
+fn described(caller: &Caller, link: &Link, seen: &Seen) -> admin::Link {
+    let mut message = message(caller, link, seen);
+    let visible = caller.state.links().filter(|it| name_of_broker(caller, it.broker).is_some());
+    if let Some((topic, other)) = paths::second_path(link, &Vec::from_iter(visible.map(|it| &**it))) {
+        let broker = name_of_broker(caller, other.broker).unwrap_or_default();
+        message.warnings.push(format!(
+            "messages such as {topic:?} arrive twice: bridge {} of broker {broker} is part of a second path",
+            other.name
+        ));
+    }
+    message
 }
 
 fn message(caller: &Caller, link: &Link, seen: &Seen) -> admin::Link {
@@ -184,19 +306,22 @@ fn message(caller: &Caller, link: &Link, seen: &Seen) -> admin::Link {
         }
         Remote::Server(it) => (caller.shown_url(&it.url), it.client_id.clone(), it.is_mqtt_311),
     };
-    let LinkTraffic { filter, direction, local_prefix, remote_prefix, qos } = link.traffic.clone();
+    let server = link.server();
+    let mqtt_fallback = server.is_some_and(|it| it.falls_back);
+    let is_mqtt_311 = is_mqtt_311 || mqtt_fallback && progress.is_mqtt_311;
+    let admin::LinkRule { filter, direction, local_prefix, remote_prefix, qos } = rules::message(&link.first_rule);
     let (last_error_on, last_error) = progress.error.map(|(on, error)| (rfc3339(on), error)).unwrap_or_default();
     let [outgoing, incoming] = progress.messages;
     admin::Link {
         name: link.name.to_string(),
         filter,
-        direction: name_of(direction, &DIRECTIONS).to_owned(),
+        direction,
         local_prefix,
         remote_prefix,
         to,
-        mqtt_version: name_of(is_mqtt_311, &VERSIONS).to_owned(),
+        mqtt_version: if is_mqtt_311 { "3.1.1" } else { "5.0" }.to_owned(),
         client_id,
-        qos: qos.into(),
+        qos: qos.unwrap_or_default(),
         granted_qos: progress.qos.map(u32::from),
         state: state.to_owned(),
         node,
@@ -210,5 +335,16 @@ fn message(caller: &Caller, link: &Link, seen: &Seen) -> admin::Link {
         last_error_on,
         created_on: rfc3339(link.created_on),
         modified_on: rfc3339(link.modified_on),
+        rules: link.rules().map(rules::message).collect(),
+        copy_retained: link.options.copies_retained,
+        state_topic: link.options.state_topic.clone(),
+        state_local_only: link.options.is_state_local,
+        mqtt_fallback,
+        alpn: server.map(|it| it.alpn.clone()).unwrap_or_default(),
+        no_bridge_bit: server.is_some_and(|it| it.omits_bridge_bit),
+        dead_letters: progress.dead_letters,
+        dead_letter_session: link.dead_letter_session().to_string(),
+        warnings: progress.warnings,
+        owner: name_of_broker(caller, link.broker).unwrap_or(link.broker.to_string()),
     }
 }

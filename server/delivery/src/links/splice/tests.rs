@@ -3,17 +3,31 @@
 use std::collections::VecDeque;
 
 use proptest::prelude::*;
-use rookery_broker::mqtt::codec::{MAX_PACKET, split};
-use rookery_metadata::Direction;
+use rookery_broker::mqtt::codec::{MAX_PACKET, Suback, split};
+use rookery_metadata::Side::{Local, Remote};
 
-use super::Side::{Local, Remote};
 use super::*;
 use crate::links::topics::tests::topics;
 
 const ID: PacketId = PacketId::MIN;
 
-fn terms(max_qos: QoS) -> [Terms; 2] {
-    ["a", "b"].map(|name| Terms { name: name.into(), version: Version::V5, max_qos, max_packet: 100, retains: true })
+/// A server of MQTT 5 with every feature.
+pub fn terms(name: &str) -> Terms {
+    Terms {
+        name: name.into(),
+        version: Version::V5,
+        is_rookery: false,
+        has_bridge_bit: false,
+        had_session: true,
+        max_qos: QoS::ExactlyOnce,
+        max_packet: 150,
+        retains: true,
+        has_subscription_ids: true,
+    }
+}
+
+fn with_server(server: Terms) -> [Terms; 2] {
+    [Terms { is_rookery: true, ..terms("a") }, server]
 }
 
 fn publish(id: PacketId, payload: &[u8]) -> Packet {
@@ -35,13 +49,20 @@ fn written<T>(step: impl FnOnce(&mut Outputs<'_>) -> T) -> (T, [Vec<Packet>; 2])
     (result, packets)
 }
 
+fn handles(splice: &mut Splice<'_>, from: Side, packet: &Packet, out: &mut Outputs<'_>) -> Result<(), End> {
+    let mut bytes = BytesMut::new();
+    encode(packet, splice.terms[from as usize].version, &mut bytes).unwrap();
+    let frame = split(&bytes, MAX_PACKET).unwrap().unwrap();
+    splice.on_frame(from, frame.first_byte, frame.body(&bytes), out)
+}
+
 fn gets(splice: &mut Splice<'_>, from: Side, packet: Packet) -> [Vec<Packet>; 2] {
-    written(|out| splice.on_packet(from, packet, out).unwrap()).1
+    written(|out| handles(splice, from, &packet, out).unwrap()).1
 }
 
 fn with_link(max_qos: QoS, test: impl FnOnce(&mut Splice<'_>)) -> LinkCounts {
-    let (topics, mut history) = (topics("t", Direction::Out, ["", ""]), History::default());
-    test(&mut written(|out| Splice::begin(&topics, terms(max_qos), &mut history, out)).0);
+    let (topics, mut history) = (topics(&["t out 2"]), History::default());
+    test(&mut written(|out| Splice::begin(&topics, with_server(Terms { max_qos, ..terms("b") }), &mut history, out)).0);
     history.counts[0]
 }
 
@@ -56,24 +77,91 @@ fn a_broker_without_qos_2_gets_qos_1() {
 }
 
 #[test]
-fn only_a_message_that_can_never_pass_is_dropped() {
+fn only_a_message_that_can_never_pass_is_set_aside_and_then_acknowledged() {
     let counts = with_link(QoS::ExactlyOnce, |link| {
-        let dropped = [vec![Packet::Pubrec(ack(ID))], vec![]];
-        assert_eq!(gets(link, Local, publish(ID, &[0; 100])), dropped);
-        gets(link, Local, publish(ID, b""));
-        assert_eq!(gets(link, Remote, Packet::Pubrec(Ack::new(ID, ReasonCode::NOT_AUTHORIZED))), dropped);
-        gets(link, Local, publish(ID, b""));
-        assert_eq!(written(|out| link.on_frame(Remote, 0x50, &[0, 1, 0x95], out).unwrap()).1, dropped);
+        let is_set_aside = |link: &mut Splice<'_>, written_before: [Vec<Packet>; 2], payload: &[u8]| {
+            assert_eq!(written_before, [vec![], vec![]]);
+            let letter = link.letters.pop().unwrap();
+            assert_eq!((&*letter.message.topic, &letter.message.payload[..]), ("t", payload));
+            let acknowledged = written(|out| link.on_set_aside(vec![letter.receipt], out)).1;
+            assert_eq!(acknowledged, [vec![Packet::Pubrec(ack(ID))], vec![]]);
+        };
+        let out = gets(link, Local, publish(ID, &[0; 150]));
+        is_set_aside(link, out, &[0; 150]);
+        gets(link, Local, publish(ID, b"a"));
+        let out = gets(link, Remote, Packet::Pubrec(Ack::new(ID, ReasonCode::NOT_AUTHORIZED)));
+        is_set_aside(link, out, b"a");
+        gets(link, Local, publish(ID, b"b"));
+        let out = written(|out| link.on_frame(Remote, 0x50, &[0, 1, 0x95], out).unwrap()).1;
+        is_set_aside(link, out, b"b");
         let with_wildcard_as_response_topic = [0, 1, b't', 0, 1, 4, 8, 0, 1, b'#'];
-        assert_eq!(
-            written(|out| link.on_frame(Local, 0x34, &with_wildcard_as_response_topic, out).unwrap()).1,
-            dropped
-        );
+        let out = written(|out| link.on_frame(Local, 0x34, &with_wildcard_as_response_topic, out).unwrap()).1;
+        is_set_aside(link, out, &with_wildcard_as_response_topic);
         gets(link, Local, publish(ID, b""));
         let full = Packet::Pubrec(Ack::new(ID, ReasonCode::QUOTA_EXCEEDED));
         assert_eq!(written(|out| link.on_packet(Remote, full, out).is_err()), (true, [vec![], vec![]]));
+        assert!(link.letters.is_empty());
     });
     assert_eq!(counts, LinkCounts { refused: 4, ..<_>::default() });
+}
+
+#[test]
+fn a_rejected_message_that_was_too_large_to_keep_is_set_aside_when_it_comes_again() {
+    let (topics, mut history) = (topics(&["t out 2"]), History::default());
+    let (server, large) = (Terms { max_packet: MAX_PACKET, ..terms("b") }, publish(ID, &vec![0; 3 << 20]));
+    let mut link = written(|out| Splice::begin(&topics, with_server(server.clone()), &mut history, out)).0;
+    gets(&mut link, Local, large.clone());
+    let refusal = Packet::Pubrec(Ack::new(ID, ReasonCode::NOT_AUTHORIZED));
+    assert_eq!(written(|out| link.on_packet(Remote, refusal, out)), (Err(End::Restart), [vec![], vec![]]));
+    let mut link = written(|out| Splice::begin(&topics, with_server(server), &mut history, out)).0;
+    assert_eq!((gets(&mut link, Local, large), link.letters.len()), ([vec![], vec![]], 1));
+}
+
+#[test]
+fn a_server_that_answers_only_pings_has_failed() {
+    with_link(QoS::ExactlyOnce, |link| {
+        gets(link, Local, publish(ID, b""));
+        // Without an answer to a ping, the message may still be on a slow line.
+        assert!((0..100).all(|_| written(|out| link.tick(false, out)).0.is_ok()));
+        let ticks = (1..100).find(|_| {
+            gets(link, Remote, Packet::Pingresp);
+            written(|out| link.tick(false, out)).0.is_err()
+        });
+        assert_eq!(ticks, Some(IGNORED_PINGS));
+    });
+}
+
+#[test]
+fn a_server_of_mqtt_311_sends_nothing_back_and_is_asked_for_its_retained_messages_last() {
+    for has_bridge_bit in [false, true] {
+        let (mut topics, mut history) = (topics(&["t both 0"]), History::default());
+        topics.copies_retained = true;
+        let server = Terms { version: Version::V311, has_bridge_bit, ..terms("b") };
+        let mut buffers = [BytesMut::new(), BytesMut::new()];
+        let out = &mut buffers.each_mut();
+        let mut link = Splice::begin(&topics, with_server(server), &mut history, out);
+        let granted = |link: &mut Splice<'_>, out: &mut Outputs<'_>| {
+            let answer =
+                Suback { packet_id: PacketId::MAX, reasons: vec![ReasonCode::SUCCESS], properties: <_>::default() };
+            link.on_packet(Local, Packet::Suback(answer), out).unwrap();
+            link.tick(false, out).unwrap();
+        };
+        granted(&mut link, out);
+        assert!(out[1].is_empty(), "the server is not asked yet");
+        let state = |payload: &'static str, retain| {
+            Packet::Publish(Box::new(Publish { topic: "t".into(), payload: payload.into(), retain, ..<_>::default() }))
+        };
+        handles(&mut link, Local, &state("new", true), out).unwrap();
+        granted(&mut link, out);
+        let before = out[1].len();
+        link.tick(false, out).unwrap();
+        assert_eq!(out[1][before], 0x82, "SUBSCRIBE");
+        let echo = (!has_bridge_bit).then(|| state("new", false));
+        for packet in echo.into_iter().chain([state("new", true), state("newer", true), state("new", false)]) {
+            handles(&mut link, Remote, &packet, out).unwrap();
+        }
+        assert_eq!(history.counts[1], LinkCounts { carried: 2, refused: 0, looped: 2 - u64::from(has_bridge_bit) });
+    }
 }
 
 #[test]
@@ -89,9 +177,8 @@ fn the_answer_to_an_earlier_release_completes_no_later_message() {
 
 #[test]
 fn a_broker_that_may_remember_old_identifiers_frees_all_of_them_first() {
-    let (topics, mut history) =
-        (topics("t", Direction::Out, ["", ""]), History { is_stale: [true; 2], ..<_>::default() });
-    let (mut link, [local, remote]) = written(|out| Splice::begin(&topics, terms(QoS::ExactlyOnce), &mut history, out));
+    let (topics, mut history) = (topics(&["t out 2"]), History { is_stale: [true; 2], ..<_>::default() });
+    let (mut link, [local, remote]) = written(|out| Splice::begin(&topics, with_server(terms("b")), &mut history, out));
     assert_eq!((local.len(), remote.len()), (1, 65_535));
     for packet in remote {
         let Packet::Pubrel(release) = packet else { panic!("{packet:?}") };

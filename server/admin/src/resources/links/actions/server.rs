@@ -1,6 +1,7 @@
 //! Checks how a link is to connect to a server.
 
 use rookery_base::ids::LinkId;
+use rookery_base::level::Level;
 use rookery_edge::auth::LinkSecrets;
 use rookery_edge::client::{ClientError, ServerUrl, Trust, check_identity, tls_config};
 use rookery_edge::outbound::MAX_URL_BYTES;
@@ -10,8 +11,18 @@ use rookery_proto::admin::UpdateLinkRequest;
 use crate::api::parse::word;
 use crate::api::{ApiError, ApiResult, Caller};
 
-/// The versions of MQTT, and whether each is 3.1.1.
-pub const VERSIONS: [(&str, bool); 3] = [("5.0", false), ("5", false), ("3.1.1", true)];
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Version {
+    V5,
+    V311,
+    /// 5.0, or else 3.1.1.
+    Auto,
+}
+
+const VERSIONS: [(&str, Version); 4] =
+    [("5.0", Version::V5), ("5", Version::V5), ("3.1.1", Version::V311), ("auto", Version::Auto)];
+/// Longest protocol name in TLS, bytes (RFC 7301).
+const MAX_ALPN_BYTES: usize = 255;
 /// Longest client ID or user name, bytes.
 const MAX_NAME_BYTES: usize = 1024;
 /// Longest password, key, or list of certificates, bytes. All of them together fit into a command.
@@ -26,14 +37,20 @@ pub fn server(
 ) -> ApiResult<RemoteServer> {
     let names = [("client_id", &r.client_id), ("user_name", &r.user_name)].map(|it| (it, MAX_NAME_BYTES));
     let long = [("password", &r.password), ("ca", &r.ca), ("certificate", &r.certificate), ("key", &r.key)];
-    let mut all = names.into_iter().chain(long.map(|it| (it, MAX_PEM_BYTES))).chain([(("url", &r.url), MAX_URL_BYTES)]);
+    let others = [(("url", &r.url), MAX_URL_BYTES), (("alpn", &r.alpn), MAX_ALPN_BYTES)];
+    let mut all = names.into_iter().chain(long.map(|it| (it, MAX_PEM_BYTES))).chain(others);
     if let Some(((field, _), most)) = all.find(|((_, text), most)| text.len() > *most || text.contains('\0')) {
         return Err(ApiError::invalid(format!("{field}: it must have at most {most} bytes, and no NUL character")));
     }
     let url = url(caller, &r.url).map_err(|why| ApiError::invalid(format!("url: {why}")))?;
     check_tls(&url, r).map_err(ApiError::invalid)?;
-    let is_mqtt_311 =
-        word("mqtt_version", &r.mqtt_version, &VERSIONS)?.unwrap_or(before.is_some_and(|it| it.is_mqtt_311));
+    let version = word("mqtt_version", &r.mqtt_version, &VERSIONS)?.unwrap_or(match before {
+        Some(before) if before.is_mqtt_311 => Version::V311,
+        Some(before) if before.falls_back => Version::Auto,
+        None if caller.state.level() >= Level::LINK_RULES => Version::Auto,
+        _ => Version::V5,
+    });
+    let is_mqtt_311 = version == Version::V311;
     if is_mqtt_311 && r.user_name.is_empty() && !r.password.is_empty() {
         return Err(ApiError::invalid("user_name: MQTT 3.1.1 allows no password without one"));
     }
@@ -48,6 +65,9 @@ pub fn server(
         ca: r.ca.clone(),
         certificate: r.certificate.clone(),
         secrets: secrets.seal(id, &caller.sealer_for(&caller.state), caller.rng.as_ref()),
+        falls_back: version == Version::Auto,
+        alpn: r.alpn.clone(),
+        omits_bridge_bit: r.no_bridge_bit,
     })
 }
 
@@ -68,11 +88,14 @@ fn url(caller: &Caller, text: &str) -> Result<ServerUrl, String> {
 
 fn check_tls(
     url: &ServerUrl,
-    UpdateLinkRequest { ca, certificate, key, .. }: &UpdateLinkRequest,
+    UpdateLinkRequest { ca, certificate, key, alpn, .. }: &UpdateLinkRequest,
 ) -> Result<(), String> {
     let has_identity = !certificate.is_empty() || !key.is_empty();
     if !url.scheme.is_tls() && (has_identity || !ca.is_empty()) {
         return Err("certificates need a URL that begins with mqtts:// or wss://".to_owned());
+    }
+    if !url.scheme.is_tls() && !alpn.is_empty() {
+        return Err("alpn: it needs a URL that begins with mqtts:// or wss://".to_owned());
     }
     if !ca.is_empty() {
         tls_config(&Trust::CaPem(ca.clone()), None).map_err(|why| format!("ca: {why}"))?;

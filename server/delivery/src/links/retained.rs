@@ -1,0 +1,122 @@
+//! Decides when a link copies retained messages, which it does by subscribing again. PURE.
+//!
+//! The backlog goes first: a copy with QoS 0 would overtake it, and an older message would then replace the copy. Then
+//! the link copies from its own broker, and last from the other one. If both copied at once, they would swap their values.
+
+use rookery_broker::mqtt::codec::{Publish, QoS};
+use rookery_metadata::Side;
+
+/// A busy link that has no lag begins after so many seconds.
+const CATCH_UP_SECONDS: u32 = 10;
+/// A copy counts as finished after so many seconds, even if retained messages keep coming.
+const COPY_SECONDS: u32 = 30;
+/// After so many connections have ended during a copy, the next one carries other messages for [`POSTPONED_SECONDS`] first.
+const MAX_FAILURES: u32 = 3;
+const POSTPONED_SECONDS: u32 = 60;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    CatchingUp,
+    Copying(Side),
+    Done,
+}
+
+/// What else decides whether the next phase can begin.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Load {
+    /// A SUBSCRIBE has no answer yet.
+    pub is_subscribing: bool,
+    /// A message has no answer yet.
+    pub is_sending: bool,
+    /// The backlog has old messages.
+    pub lags: bool,
+}
+
+/// The copy of one pair of connections.
+#[derive(Debug)]
+pub struct RetainedCopy {
+    phase: Phase,
+    /// Seconds since the phase began.
+    seconds: u32,
+    /// Whether a message of this phase has come since the last tick.
+    is_active: bool,
+    is_postponed: bool,
+}
+
+impl RetainedCopy {
+    /// `failures`: how many connections have ended during a copy since the last one was finished.
+    pub fn new(is_wanted: bool, failures: u32) -> Self {
+        let phase = if is_wanted { Phase::CatchingUp } else { Phase::Done };
+        Self { phase, seconds: 0, is_active: false, is_postponed: is_wanted && failures >= MAX_FAILURES }
+    }
+
+    pub fn is_done(&self) -> bool {
+        self.phase == Phase::Done
+    }
+
+    pub fn is_copying(&self) -> bool {
+        matches!(self.phase, Phase::Copying(_))
+    }
+
+    pub fn is_postponed(&self) -> bool {
+        self.is_postponed
+    }
+
+    pub fn note(&mut self, from: Side, message: &Publish) {
+        self.is_active |= match self.phase {
+            Phase::CatchingUp => message.qos != QoS::AtMostOnce,
+            Phase::Copying(side) => side == from && message.retain,
+            Phase::Done => false,
+        };
+    }
+
+    /// A second has passed. Returns the broker to ask for its retained messages now.
+    pub fn tick(&mut self, load: Load) -> Option<Side> {
+        self.seconds = self.seconds.saturating_add(1);
+        self.is_postponed &= self.seconds < POSTPONED_SECONDS;
+        let is_quiet = !std::mem::take(&mut self.is_active) && !load.is_sending;
+        let (next, is_late) = match self.phase {
+            Phase::CatchingUp => (Some(Side::Local), self.seconds >= CATCH_UP_SECONDS && !load.lags),
+            Phase::Copying(Side::Local) => (Some(Side::Remote), self.seconds >= COPY_SECONDS),
+            Phase::Copying(Side::Remote) => (None, self.seconds >= COPY_SECONDS),
+            Phase::Done => return None,
+        };
+        if load.is_subscribing || self.is_postponed || !(is_quiet || is_late) {
+            return None;
+        }
+        self.phase = next.map_or(Phase::Done, Phase::Copying);
+        self.seconds = 0;
+        next
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The seconds until the next request, while such a message comes in each.
+    fn seconds(copy: &mut RetainedCopy, message: &Publish, load: Load) -> Option<(u32, Side)> {
+        (1..100).find_map(|second| {
+            copy.note(Side::Local, message);
+            Some((second, copy.tick(load)?))
+        })
+    }
+
+    #[test]
+    fn the_backlog_goes_first_then_this_broker_then_the_other() {
+        let queued = Publish { qos: QoS::AtLeastOnce, ..Publish::default() };
+        let mut copy = RetainedCopy::new(true, 0);
+        assert_eq!(seconds(&mut copy, &queued, Load { lags: true, ..Load::default() }), None);
+        assert_eq!(seconds(&mut copy, &queued, Load::default()), Some((1, Side::Local)));
+        let retained = Publish { retain: true, ..Publish::default() };
+        assert_eq!(seconds(&mut copy, &retained, Load::default()), Some((COPY_SECONDS, Side::Remote)));
+        assert_eq!(seconds(&mut copy, &queued, Load::default()), None);
+        assert!(copy.is_done());
+    }
+
+    #[test]
+    fn a_copy_that_keeps_failing_leaves_time_for_other_messages() {
+        let mut copy = RetainedCopy::new(true, MAX_FAILURES);
+        assert_eq!(seconds(&mut copy, &Publish::default(), Load::default()), Some((POSTPONED_SECONDS, Side::Local)));
+    }
+}

@@ -1,0 +1,382 @@
+//! Finds the message that a server rejects without saying so: it closes the connection, or never answers. PURE.
+//!
+//! A server that is out of order does the same with every message. So a message is rejected only if it fails alone twice,
+//! a later message, the *witness*, then passes, and the first one fails alone twice more. Each step takes a connection.
+
+use std::collections::BTreeMap;
+
+use rookery_base::topics::name_hash;
+use rookery_broker::mqtt::codec::{PacketId, Publish, Version};
+
+/// How often a message must fail alone, before the witness and again after it.
+const STRIKES: u8 = 2;
+/// After so many messages have passed alone, the link sends at full speed again.
+const CAREFUL_MESSAGES: u32 = 32;
+/// A step waits so many seconds for a message.
+const WAIT_SECONDS: u32 = 3;
+/// The same when any message may be the witness. Then the suspect is tried again, because the cause may have been an outage.
+const LONG_WAIT_SECONDS: u32 = 30;
+/// Most messages that are suspected at once, and most topics whose rejections are remembered.
+const MAX_REMEMBERED: usize = 1024;
+/// How long the rejections of a topic are remembered, in seconds of connection.
+const REMEMBERED_SECONDS: u32 = 300;
+/// After so many connections have ended at a control character, the link sends none any more.
+const CONTROL_FAILURES: u8 = 3;
+/// A connection that lasts so many seconds longer has not ended at a control character.
+const CONTROL_SECONDS: u32 = 10;
+
+/// What a server may dislike in a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Shape {
+    topic: u64,
+    bytes: usize,
+}
+
+impl Shape {
+    pub fn of(message: &Publish) -> Self {
+        Self { topic: name_hash(&message.topic), bytes: message.payload.len() }
+    }
+}
+
+/// Identifies a message on all connections, until its source has the acknowledgement.
+pub type Key = (PacketId, Shape);
+
+/// Whether a receiver may treat the message as malformed for a character in one of its texts (MQTT 5 §1.5.4).
+pub fn has_control_character(message: &Publish, version: Version) -> bool {
+    let is_control =
+        |it: char| it.is_control() || matches!(it, '\u{fdd0}'..='\u{fdef}') || it as u32 & 0xfffe == 0xfffe;
+    let has_one = |text: &String| text.contains(is_control);
+    let properties = &message.properties;
+    let own = properties.user_properties.iter().flat_map(|(name, value)| [name, value]);
+    has_one(&message.topic)
+        || version == Version::V5 && own.chain(&properties.content_type).chain(&properties.response_topic).any(has_one)
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Step {
+    #[default]
+    FullSpeed,
+    /// One message at a time, in their order.
+    OneByOne,
+    /// Only one message, which is no suspect.
+    Witness,
+}
+
+/// What to do with a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    Send,
+    /// Neither send nor acknowledge it. A queued message comes again on the next connection.
+    Skip,
+    Reject(&'static str),
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Suspect {
+    strikes: u8,
+    has_witness: bool,
+}
+
+/// The rejected messages of one topic.
+#[derive(Clone, Copy, Debug)]
+struct Rejections {
+    count: u8,
+    /// The size of the smallest payload.
+    bytes: usize,
+    seconds_left: u32,
+}
+
+/// What a link has learned about its server.
+#[derive(Clone, Debug, Default)]
+pub struct Trial {
+    step: Step,
+    suspects: BTreeMap<Key, Suspect>,
+    /// The oldest unanswered message when the last connection failed.
+    oldest: Option<Key>,
+    /// How often no witness has come. Each time, more messages qualify.
+    fruitless_waits: u8,
+    topics: BTreeMap<u64, Rejections>,
+    control_failures: u8,
+    connection: Connection,
+}
+
+/// What has happened on the current connection.
+#[derive(Clone, Debug, Default)]
+struct Connection {
+    accepted: u32,
+    idle_seconds: u32,
+    has_witness: bool,
+    /// The number of the first message with a control character that the server may not have read yet, and its age in seconds.
+    control: Option<(u64, u32)>,
+}
+
+impl Trial {
+    /// How many unfinished messages the source may send on the next connection, if the server takes `usual`.
+    pub fn window(&self, usual: u16, most: u16) -> u16 {
+        match self.step {
+            Step::FullSpeed => usual,
+            Step::OneByOne => 1,
+            Step::Witness => most,
+        }
+    }
+
+    pub fn begin_connection(&mut self) {
+        self.connection = Connection::default();
+    }
+
+    pub fn is_running(&self) -> bool {
+        self.step != Step::FullSpeed
+    }
+
+    /// `id`: `None` for a message that is sent with QoS 0. `number` counts the messages of the connection.
+    pub fn judge(&mut self, id: Option<PacketId>, shape: Shape, has_control: bool, number: u64) -> Verdict {
+        if has_control && self.control_failures >= CONTROL_FAILURES {
+            return Verdict::Reject("it has a control character, at which the server closes the connection");
+        }
+        if self.topics.get(&shape.topic).is_some_and(|it| it.count > 1 && shape.bytes >= it.bytes) {
+            return Verdict::Reject("the server has just rejected several messages of this topic that were no larger");
+        }
+        let is_sent = match (self.step, id) {
+            // The failure of this message would count against a suspect.
+            (Step::OneByOne, None) => self.connection.accepted > 0 && self.suspects.is_empty(),
+            (Step::Witness, Some(id)) => {
+                let is_witness = !self.connection.has_witness && self.may_testify((id, shape));
+                self.connection.has_witness |= is_witness;
+                is_witness
+            }
+            _ => true,
+        };
+        if !is_sent {
+            return Verdict::Skip;
+        }
+        if id.is_some() {
+            self.connection.idle_seconds = 0;
+        }
+        if has_control {
+            self.connection.control.get_or_insert((number, 0));
+        }
+        Verdict::Send
+    }
+
+    /// A witness overtakes the suspects, so one with another topic is best. It is also more likely to pass.
+    fn may_testify(&self, key @ (_, shape): Key) -> bool {
+        let mut of_topic = self.suspects.keys().filter(|(_, other)| other.topic == shape.topic);
+        match self.fruitless_waits {
+            0 => of_topic.next().is_none(),
+            1 => of_topic.all(|(_, other)| shape.bytes < other.bytes),
+            _ => !self.suspects.contains_key(&key),
+        }
+    }
+
+    /// The server has answered a message. Returns whether the next step needs a new connection.
+    pub fn on_answer(&mut self, key @ (_, shape): Key, number: u64) -> bool {
+        self.connection.accepted = self.connection.accepted.saturating_add(1);
+        if self.connection.control.take_if(|(first, _)| *first <= number).is_some() {
+            self.control_failures = 0;
+        }
+        if self.topics.get(&shape.topic).is_some_and(|it| shape.bytes >= it.bytes) {
+            self.topics.remove(&shape.topic);
+        }
+        self.suspects.remove(&key);
+        match self.step {
+            Step::Witness => {
+                self.suspects.values_mut().for_each(|it| *it = Suspect { strikes: 0, has_witness: true });
+                self.step = Step::OneByOne;
+                true
+            }
+            Step::OneByOne if self.connection.accepted >= CAREFUL_MESSAGES => {
+                self.end();
+                true
+            }
+            Step::OneByOne | Step::FullSpeed => false,
+        }
+    }
+
+    /// The server has ended the connection, perhaps because of a message. `oldest` is the first of `unanswered` messages.
+    /// Returns whether that message is rejected.
+    pub fn on_failure(&mut self, oldest: Option<Key>, unanswered: usize) -> bool {
+        if self.connection.control.take().is_some() {
+            self.control_failures = self.control_failures.saturating_add(1);
+            if self.control_failures == CONTROL_FAILURES {
+                self.end();
+                return false;
+            }
+        }
+        let Some(key) = oldest else { return false };
+        if self.step == Step::FullSpeed {
+            if self.oldest.replace(key) == Some(key) {
+                self.step = Step::OneByOne;
+            }
+            return false;
+        }
+        let step = std::mem::replace(&mut self.step, Step::OneByOne);
+        if unanswered > 1 {
+            return false;
+        }
+        if self.suspects.len() >= MAX_REMEMBERED {
+            self.suspects.clear();
+        }
+        let suspect = self.suspects.entry(key).or_default();
+        suspect.strikes = suspect.strikes.saturating_add(1);
+        if step == Step::Witness || suspect.strikes < STRIKES {
+            return false;
+        }
+        if !suspect.has_witness {
+            self.step = Step::Witness;
+            return false;
+        }
+        self.reject(key);
+        true
+    }
+
+    fn reject(&mut self, key @ (_, shape): Key) {
+        if self.topics.len() >= MAX_REMEMBERED {
+            self.topics.pop_first();
+        }
+        let before = self.topics.get(&shape.topic);
+        let count = before.map_or(1, |it| it.count.saturating_add(1));
+        let bytes = before.map_or(shape.bytes, |it| it.bytes.min(shape.bytes));
+        self.topics.insert(shape.topic, Rejections { count, bytes, seconds_left: REMEMBERED_SECONDS });
+        self.suspects.remove(&key);
+        if self.suspects.is_empty() {
+            self.end();
+        }
+    }
+
+    fn end(&mut self) {
+        self.step = Step::FullSpeed;
+        self.suspects.clear();
+        self.oldest = None;
+        self.fruitless_waits = 0;
+    }
+
+    /// A second has passed. Returns whether the next step needs a new connection.
+    pub fn tick(&mut self, is_sending: bool) -> bool {
+        self.topics.retain(|_, it| {
+            it.seconds_left -= 1;
+            it.seconds_left > 0
+        });
+        if let Some((_, seconds)) = &mut self.connection.control {
+            *seconds += 1;
+            if *seconds >= CONTROL_SECONDS && !is_sending {
+                self.connection.control = None;
+                self.control_failures = 0;
+            }
+        }
+        if is_sending || self.step == Step::FullSpeed {
+            return false;
+        }
+        self.connection.idle_seconds += 1;
+        let is_last_wait = self.step == Step::Witness && self.fruitless_waits > 1;
+        if self.connection.idle_seconds < if is_last_wait { LONG_WAIT_SECONDS } else { WAIT_SECONDS } {
+            return false;
+        }
+        if self.step == Step::Witness {
+            self.fruitless_waits = self.fruitless_waits.saturating_add(1);
+            self.step = Step::OneByOne;
+        } else {
+            self.end();
+        }
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[derive(Debug, Default)]
+    struct Outcome {
+        delivered: Vec<usize>,
+        rejected: Vec<usize>,
+        connections: usize,
+    }
+
+    /// Sends a backlog of topics and sizes. `takes` says whether the server takes a message on the nth connection.
+    fn run(backlog: &[(u64, usize)], takes: impl Fn(usize, usize) -> bool) -> Outcome {
+        let key =
+            |at: usize| (PacketId::new(at as u16 + 1).unwrap(), Shape { topic: backlog[at].0, bytes: backlog[at].1 });
+        let (mut trial, mut outcome) = (Trial::default(), Outcome::default());
+        let mut queue = Vec::from_iter(0..backlog.len());
+        while !queue.is_empty() && outcome.connections < 2000 {
+            outcome.connections += 1;
+            trial.begin_connection();
+            let (window, mut next) = (usize::from(trial.window(20, u16::MAX)), 0);
+            loop {
+                let Some(&at) = queue.get(next) else {
+                    while trial.is_running() && !trial.tick(false) {}
+                    break;
+                };
+                match trial.judge(Some(key(at).0), key(at).1, false, 0) {
+                    Verdict::Skip => next += 1,
+                    Verdict::Reject(_) => outcome.rejected.push(queue.remove(next)),
+                    Verdict::Send if takes(at, outcome.connections) => {
+                        outcome.delivered.push(queue.remove(next));
+                        if trial.on_answer(key(at), 0) {
+                            break;
+                        }
+                    }
+                    Verdict::Send => {
+                        let unanswered = if trial.is_running() { 1 } else { window.min(queue.len()) };
+                        if trial.on_failure(Some(key(at)), unanswered) {
+                            outcome.rejected.push(queue.remove(next));
+                        }
+                        break;
+                    }
+                }
+            }
+        }
+        outcome
+    }
+
+    #[test]
+    fn a_burst_of_large_messages_takes_two_trials() {
+        let backlog = [vec![(1, 10)], vec![(1, 9000); 500], vec![(1, 10); 5]].concat();
+        let outcome = run(&backlog, |at, _| backlog[at].1 < 9000);
+        assert_eq!(outcome.rejected, Vec::from_iter(1..=500));
+        assert!(outcome.connections < 25, "{outcome:?}");
+    }
+
+    #[test]
+    fn a_message_without_a_witness_is_never_rejected() {
+        assert!(run(&[(1, 10)], |_, _| false).rejected.is_empty());
+    }
+
+    #[test]
+    fn control_characters_are_sent_until_the_server_has_closed_at_them_repeatedly() {
+        let (mut trial, shape) = (Trial::default(), Shape { topic: 1, bytes: 1 });
+        let verdicts = [(); 4].map(|()| {
+            trial.begin_connection();
+            let verdict = trial.judge(None, shape, true, 0);
+            trial.on_failure(None, 0);
+            verdict
+        });
+        assert!(matches!(verdicts, [Verdict::Send, Verdict::Send, Verdict::Send, Verdict::Reject(_)]));
+        assert_eq!(trial.judge(None, shape, false, 0), Verdict::Send);
+    }
+
+    proptest! {
+        #[test]
+        fn an_outage_rejects_nothing(
+            backlog in prop::collection::vec((0..3_u64, 0..3_usize), 1..50),
+            outage in 0..200_usize,
+        ) {
+            let outcome = run(&backlog, |_, connection| connection > outage);
+            prop_assert_eq!(outcome.delivered.len(), backlog.len());
+            // Only the witness may overtake.
+            prop_assert!(outcome.delivered[1..].is_sorted());
+        }
+
+        #[test]
+        fn exactly_the_bad_messages_are_rejected(mut backlog in prop::collection::vec((0..3_u64, 0..3_usize), 0..50)) {
+            // Each trial needs a later message that passes.
+            backlog.extend([(3, 0); 50]);
+            let is_bad = |at: usize| backlog[at].0 == 0 || backlog[at].1 == 2;
+            let mut outcome = run(&backlog, |at, _| !is_bad(at));
+            outcome.rejected.sort_unstable();
+            prop_assert_eq!(outcome.rejected, Vec::from_iter((0..backlog.len()).filter(|at| is_bad(*at))));
+        }
+    }
+}
