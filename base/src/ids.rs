@@ -150,34 +150,40 @@ hex_id! {
 
 /// The beginning of the client ID of a push subscription's session.
 const PUSH_CLIENT_PREFIX: &str = "$push/";
+/// The beginning of the client ID of a link's sessions in its own cluster.
+const LINK_CLIENT_PREFIX: &str = "$link/";
 
 impl PushId {
     /// The client ID of the push subscription's session.
     pub fn client_id(self, name: &str) -> ClientId {
-        format!("{PUSH_CLIENT_PREFIX}{name}/{self}").into()
+        internal_client_id(PUSH_CLIENT_PREFIX, name, self)
+    }
+}
+
+impl LinkId {
+    /// The client ID of the link's sessions in its own cluster.
+    pub fn client_id(self, name: &str) -> ClientId {
+        internal_client_id(LINK_CLIENT_PREFIX, name, self)
     }
 }
 
 /// Whether a client ID has the form of [`PushId::client_id`]. No client from outside may have such an ID.
 pub fn is_push_client_id(id: &str) -> bool {
-    let parts = id.strip_prefix(PUSH_CLIENT_PREFIX).and_then(|rest| rest.split_once('/'));
-    parts.is_some_and(|(_, id)| id.parse::<PushId>().is_ok())
-}
-
-/// The beginning of the client ID of a link's sessions in its own cluster.
-const LINK_CLIENT_PREFIX: &str = "$link/";
-
-impl LinkId {
-    /// The client ID of the link's sessions in its own cluster.
-    pub fn client_id(self, name: &str) -> ClientId {
-        format!("{LINK_CLIENT_PREFIX}{name}/{self}").into()
-    }
+    is_internal_client_id::<PushId>(PUSH_CLIENT_PREFIX, id)
 }
 
 /// Whether a client ID has the form of [`LinkId::client_id`]. No client from outside may have such an ID.
 pub fn is_link_client_id(id: &str) -> bool {
-    let parts = id.strip_prefix(LINK_CLIENT_PREFIX).and_then(|rest| rest.split_once('/'));
-    parts.is_some_and(|(_, id)| id.parse::<LinkId>().is_ok())
+    is_internal_client_id::<LinkId>(LINK_CLIENT_PREFIX, id)
+}
+
+fn internal_client_id(prefix: &str, name: &str, id: impl std::fmt::Display) -> ClientId {
+    format!("{prefix}{name}/{id}").into()
+}
+
+fn is_internal_client_id<Id: std::str::FromStr>(prefix: &str, client: &str) -> bool {
+    let parts = client.strip_prefix(prefix).and_then(|rest| rest.split_once('/'));
+    parts.is_some_and(|(_, id)| id.parse::<Id>().is_ok())
 }
 
 impl GroupId {
