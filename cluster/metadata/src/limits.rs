@@ -183,6 +183,14 @@ impl BrokerLimits {
         }
     }
 
+    /// These limits at a node whose disk has so many bytes. Unless a size was set, the queues get at most half of it.
+    #[must_use]
+    pub fn on_disk(&self, disk_bytes: u64) -> Self {
+        let is_default = self.queued_bytes == 0 && self.queue_bytes == 0;
+        let queued_bytes = if is_default { QUEUED_BYTES.min(disk_bytes / 2) } else { self.queued_bytes };
+        Self { queued_bytes, ..self.clone() }
+    }
+
     /// What all queues of the broker may hold together.
     pub fn all_queues(&self) -> QueueRoom {
         let set = QueueRoom { messages: self.queued_messages, bytes: self.queued_bytes };
@@ -391,6 +399,19 @@ mod tests {
         assert_eq!(smaller.persistent_queue(), QueueRoom { messages: 500, bytes: 1 << 19 });
         let set = BrokerLimits { queue_messages: 50_000, queue_bytes: 1 << 30, ..smaller };
         assert_eq!([set.persistent_queue(), set.memory_queue()], [QueueRoom { messages: 50_000, bytes: 1 << 30 }; 2]);
+    }
+
+    #[test]
+    fn only_default_queues_shrink_to_fit_a_small_disk() {
+        const GIB: u64 = 1 << 30;
+        let sizes = |limits: BrokerLimits, disk| {
+            let limits = limits.on_disk(disk * GIB);
+            [limits.all_queues().bytes / GIB, limits.persistent_queue().bytes / GIB]
+        };
+        let new = || BrokerLimits::of(Preset::Standard);
+        assert_eq!([sizes(new(), 8), sizes(new(), 500)], [[4, 2], [16, 8]]);
+        assert_eq!(sizes(BrokerLimits { queued_bytes: 6 * GIB, ..new() }, 8), [6, 3]);
+        assert_eq!(sizes(BrokerLimits::default(), 8)[0], 16, "a broker of an earlier release keeps its limits");
     }
 
     #[test]

@@ -190,6 +190,7 @@ impl Node {
             services: Arc::downgrade(services),
             disk: self.stores.disk.clone(),
             data: self.config.node.data_dir.clone(),
+            disk_bytes: u64::MAX.into(),
         };
         let config = FeedsConfig {
             own,

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use rookery_base::clock::UnixMillis;
 use rookery_base::consensus::BoxFuture;
@@ -26,12 +27,15 @@ pub(super) struct QueueHost {
     pub services: std::sync::Weak<NodeServices>,
     pub disk: SharedDisk,
     pub data: PathBuf,
+    /// The size of the disk when it was last looked at, bytes.
+    pub disk_bytes: AtomicU64,
 }
 
 impl FeedsHost for QueueHost {
     fn limits(&self, broker: BrokerId) -> BrokerQueueLimits {
         let view = self.metadata.view();
-        let Some(limits) = view.broker(broker).map(|broker| &broker.settings.limits) else { return <_>::default() };
+        let Some(broker) = view.broker(broker) else { return <_>::default() };
+        let limits = broker.settings.limits.on_disk(self.disk_bytes.load(Ordering::Relaxed));
         let size = |QueueRoom { messages, bytes }| QueueSize { messages, bytes };
         let most = size(limits.persistent_queue());
         BrokerQueueLimits {
@@ -59,7 +63,10 @@ impl FeedsHost for QueueHost {
     }
 
     fn disk_fill(&self) -> DiskFill {
-        self.disk.space(&self.data).map_or(DiskFill::Room, |(free, size)| DiskFill::of(free, size))
+        self.disk.space(&self.data).map_or(DiskFill::Room, |(free, size)| {
+            self.disk_bytes.store(size, Ordering::Relaxed);
+            DiskFill::of(free, size)
+        })
     }
 
     fn retained_bytes(&self) -> BTreeMap<BrokerId, u64> {
