@@ -165,6 +165,7 @@ impl Shard {
             entries.push(BackupEntry::Messages { key: span.owner, queue, messages: self.messages(queue) });
             from = Key { queue, position: u64::MAX };
         }
+        let entries = self.state().with_attempts(entries);
         let mut new = Self { limits: self.limits, fill: self.fill, ..Self::new(incarnation) };
         let home = Home { incarnation: Incarnation::default(), worker: WorkerId(0) };
         new.apply(&Command::Restore { home, entries });

@@ -7,6 +7,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use rookery_base::clock::UnixMillis;
 use rookery_base::consensus::UnknownCommand;
 use rookery_base::ids::{ClientId, Epoch, QueueId, SessionId, SessionName};
 use rookery_storage::messages::Key;
@@ -15,7 +16,9 @@ use serde::{Deserialize, Serialize};
 pub use self::pin::PinnedMessages;
 use super::command::{decode, encode};
 use super::snapshot::EPOCHS;
-use super::{ClaimKey, Note, NoteId, Outcome, PartitionOptions, Queued, QueuedMessage, SavedPartition, ShardState};
+use super::{
+    Attempts, ClaimKey, Note, NoteId, Outcome, PartitionOptions, Queued, QueuedMessage, SavedPartition, ShardState,
+};
 use crate::sessions::durable::Session;
 use crate::worker_api::{Home, Keep, Owner, Subscription};
 
@@ -103,6 +106,15 @@ pub enum BackupEntry {
         /// The options.
         options: PartitionOptions,
     },
+    /// The histories of some jobs. They come after these jobs. Since level 14.
+    Attempts {
+        /// The subscription or the partition.
+        key: ClaimKey,
+        /// The queue.
+        queue: QueueId,
+        /// The histories, by position.
+        attempts: Vec<(u64, Attempts)>,
+    },
 }
 
 /// A message as a queue has it.
@@ -127,6 +139,7 @@ impl BackupEntry {
         | Self::Shared { key, .. }
         | Self::Messages { key, .. }
         | Self::Options { key, .. }
+        | Self::Attempts { key, .. }
         | Self::Partition { key, .. }) = self;
         key
     }
@@ -186,6 +199,26 @@ impl ShardState {
             Cursor::Shared(after) => self.copy_shared(after),
             Cursor::Partitions(after) => self.copy_partitions(after),
         }
+    }
+
+    /// Adds the histories of the jobs in `entries`. Their delays are left out, because a new cluster has another time.
+    pub fn with_attempts(&self, entries: Vec<BackupEntry>) -> Vec<BackupEntry> {
+        let mut all = Vec::with_capacity(entries.len());
+        for entry in entries {
+            let histories = self.attempts_of(&entry);
+            all.push(entry);
+            all.extend(histories);
+        }
+        all
+    }
+
+    fn attempts_of(&self, entry: &BackupEntry) -> Option<BackupEntry> {
+        let BackupEntry::Messages { key, queue: id, messages } = entry else { return None };
+        let queue = self.queue(*id).filter(|queue| queue.attempted() > 0)?;
+        let history = |position| (position, Attempts { retry_at: UnixMillis(0), ..queue.attempts(position) });
+        let all = messages.iter().map(|message| history(message.position));
+        let attempts = Vec::from_iter(all.filter(|(_, attempts)| attempts.deliveries > 0));
+        (!attempts.is_empty()).then(|| BackupEntry::Attempts { key: key.clone(), queue: *id, attempts })
     }
 
     fn copy_sessions(&self, after: Option<(ClaimKey, Option<Arc<str>>)>) -> Part {
@@ -324,6 +357,11 @@ impl ShardState {
                 BackupEntry::Options { key, options } if options.dead_letters.is_none_or(|id| id.0 < EPOCHS) => {
                     self.last_epoch.0 = options.dead_letters.map_or(0, |id| id.0).max(self.last_epoch.0);
                     self.set_options(&key, options);
+                }
+                BackupEntry::Attempts { key, queue, attempts } => {
+                    if self.queue(queue).is_some_and(|queue| queue.owner == key) {
+                        self.store_attempts(queue, attempts);
+                    }
                 }
                 // No cluster reaches this epoch, so the entry is invalid.
                 BackupEntry::Session { .. }

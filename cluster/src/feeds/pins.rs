@@ -158,7 +158,8 @@ impl Sources {
         blocking(move || {
             let next_span = |from| pinned.next_span(&replica.machine.lock(), from);
             let part = copy_messages(&replica.source.store, next_span, cursor).map_err(PinError::Unavailable)?;
-            Ok(with_dates(part, lag))
+            let (entries, next) = with_dates(part, lag);
+            Ok((replica.read(|state| state.with_attempts(entries)), next))
         })
         .await
     }

@@ -49,7 +49,7 @@ enum Stage {
     Pin,
     /// Any other stage of a backup that has pins.
     Pinned(Pins, Box<Stage>),
-    /// Releases the last pins. This is a part of its own, so that the one before it can be requested again.
+    /// Releases the remaining pins. The last part with messages cannot do that, because the caller may request it again.
     Release,
 }
 

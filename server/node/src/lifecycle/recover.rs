@@ -256,6 +256,7 @@ impl Old<'_> {
             while let Some(cursor) = next {
                 let part = copy_messages(&store, |from| machine.state().next_span(from), cursor);
                 let (entries, after) = with_dates(part.map_err(io::Error::other)?, lag);
+                let entries = machine.state().with_attempts(entries);
                 entries.into_iter().try_for_each(|entry| writer.put(&Item::Session(entry).encode()))?;
                 next = after;
             }

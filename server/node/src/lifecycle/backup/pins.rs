@@ -17,7 +17,7 @@ use super::{Backups, Stage, shards};
 /// Time between two renewals of all pins, milliseconds.
 const RENEW_MILLIS: u64 = 30_000;
 
-/// The pins of one backup. They are a part of its position, so that any node can use them.
+/// The pins of one backup. The caller sends them with each request, so that any node can continue the backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Pins {
     /// See [`PinId::backup`].
@@ -39,8 +39,8 @@ impl Pins {
 }
 
 impl Backups {
-    /// No pin closes before all are open. So there is a moment at which all are open, and a message that moves from
-    /// one queue to another is in at least one of them then.
+    /// Opens a pin in each shard, and only then closes them. A message that moves between shards meanwhile is thus
+    /// pinned in at least one of them.
     pub(super) async fn pin_all(&self, state: &State) -> Result<Pins, BackupFailure> {
         // A new number for each try: a late request of an earlier try could close a pin too early.
         let backup = self.rng.u64();
