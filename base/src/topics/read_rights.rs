@@ -64,6 +64,11 @@ impl<'a> FilterWithExceptions<'a> {
         Some(Self { filter, exceptions })
     }
 
+    /// Encodes `filter` in this form, although it has no exceptions. Workers route no messages by such a text.
+    pub fn without_exceptions(filter: &str) -> Arc<str> {
+        format!("{EXCEPT}{filter}{SEPARATOR}").into()
+    }
+
     /// Whether one of the exceptions matches this valid topic name.
     pub fn excepts(&self, topic: &str) -> bool {
         self.exceptions.split(SEPARATOR).any(|exception| matches(exception, topic))

@@ -22,7 +22,7 @@ pub enum Addressees {
 }
 
 impl Core {
-    /// Delivers a message to `to`. If a client cannot take it, the message is dropped and counted; nobody waits (R8).
+    /// Delivers a message to `to`. If a client cannot take it, the message is dropped and counted (R8).
     /// `publisher`: the client that published the message here.
     pub(super) fn deliver(
         &mut self,
@@ -62,7 +62,14 @@ impl Core {
                 self.note_delivery(tenant, receiver.conn, (message.topic, message.dedup_key.value()), step, why);
             }
             match result {
-                Ok(Delivery::Written | Delivery::Queued) => delivered += 1,
+                Ok(Delivery::Written) => delivered += 1,
+                Ok(Delivery::Queued) => {
+                    delivered += 1;
+                    let is_behind = self.clients.served(receiver.conn).is_some_and(|it| it.session().is_behind());
+                    if is_behind && message.is_moved() {
+                        self.announce_slow(now, receiver.conn, message.topic);
+                    }
+                }
                 Ok(Delivery::Dropped(why)) => {
                     self.drop_delivery(tenant, DropReason::Subscriber(why), receiver.conn, message)
                 }

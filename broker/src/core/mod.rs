@@ -46,6 +46,7 @@ mod roster;
 mod routes;
 mod sample;
 mod share;
+mod slow_subscribers;
 mod stats;
 mod subscribe;
 mod sys_topics;
@@ -95,6 +96,7 @@ pub use self::roster::PAST_CONNECTIONS;
 pub use self::routes::Batch;
 use self::routes::Routes;
 use self::sample::Samplers;
+use self::slow_subscribers::SlowSubscribers;
 pub use self::stats::{Backlog, DropReason, Dropped, Overload, Stats, Work};
 use self::subscribe::Barriers;
 use self::sys_topics::System;
@@ -129,6 +131,7 @@ pub struct Core {
     held: HeldMessages,
     ingests: Ingests,
     barriers: Barriers,
+    slow_subscribers: SlowSubscribers,
     retention: Retention,
     held_claims: HeldClaims,
     evictions: Evictions,
@@ -189,6 +192,7 @@ impl Core {
             held: HeldMessages::default(),
             ingests: Ingests::default(),
             barriers: Barriers::default(),
+            slow_subscribers: SlowSubscribers::default(),
             retention: Retention::default(),
             held_claims: HeldClaims::default(),
             evictions: Evictions::default(),
@@ -288,6 +292,7 @@ impl Core {
             Input::Feed(FeedEvent::Filters { shard, changes, .. }) => self.on_shard_filters(*shard, changes),
             Input::Feed(&FeedEvent::Appended { shard, through }) => self.on_accepted(Holder::Shard(shard), through),
             Input::Feed(FeedEvent::Jobs(jobs)) => self.on_jobs(now, jobs, out),
+            Input::Feed(&FeedEvent::Removed(nonce)) => self.on_removed(nonce, out),
             Input::Feed(FeedEvent::Sync(_)) => {}
             Input::Feed(FeedEvent::Refusals(refusals)) => self.feeds.refuse(refusals.clone()),
             Input::Feed(FeedEvent::Reports { shard, broker, reports, .. }) => {
@@ -348,6 +353,7 @@ impl Core {
             out.push(Effect::AskHook(self.held.take_questions()));
         }
         self.ingests.flush(out);
+        self.slow_subscribers.flush(out);
         self.flush_feeds(out);
         self.flush_routes(now, out);
         self.flush_store(now, out);
@@ -385,6 +391,7 @@ impl Core {
             || self.notices.are_due()
             || self.ingests.is_due()
             || self.feeds.are_due()
+            || self.slow_subscribers.are_due()
     }
 
     /// Whether [`Core::take_refusals`] has any.

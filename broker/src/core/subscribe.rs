@@ -55,7 +55,7 @@ pub(super) enum BarrierWaiter {
 
 impl Barriers {
     /// A new number that identifies a request and its answer.
-    fn next_token(&mut self) -> u64 {
+    pub(super) fn next_token(&mut self) -> u64 {
         self.last_token += 1;
         self.last_token
     }
@@ -367,6 +367,8 @@ impl Core {
         let shares = client.session().shares().into_iter().filter(|share| !allowed(share)).collect();
         // First, so that the client is not a member any more when other members are chosen.
         for filter in &forbidden {
+            // Only a consumer that leaves makes the leader withdraw the jobs that are assigned to this session.
+            self.consume_for(key, filter, out);
             self.unsubscribe_one(key, filter, out);
         }
         if let Some(client) = self.clients.active(key) {

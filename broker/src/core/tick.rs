@@ -45,6 +45,7 @@ impl Core {
         self.retain_again(now);
         self.retry_reads();
         self.tenants.repay();
+        self.tick_slow_subscribers(now);
         self.clients.resume_paced(now);
         self.tick_gates(now, view);
         if !self.feeds.unknown_shards().is_empty() && self.feeds.has_waited_too_long(now) {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rookery_base::ids::BrokerId;
+use rookery_base::ids::{BrokerId, QueueId};
 
 use super::{ClaimKey, FilterChange};
 pub(super) use crate::worker_api::{Fate, ReportedMessages as Messages};
@@ -20,6 +20,8 @@ pub struct News {
     pub first_drops: Vec<ClaimKey>,
     /// The shared queues that have changed otherwise than by getting messages.
     pub shared: BTreeSet<ClaimKey>,
+    /// The queues from which an administrator has removed messages. `dropped` has these messages.
+    pub shortened: Vec<QueueId>,
     /// Whether notes without a session have changed.
     pub has_leftovers: bool,
     /// The changes of the filters, each with the version that it has made.

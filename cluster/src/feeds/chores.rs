@@ -15,6 +15,7 @@ use rookery_base::clock::{Moment, UnixMillis};
 use rookery_base::consensus::BoxFuture;
 use rookery_base::ids::{BrokerId, GroupId, LogIndex, QueueId, SessionId, SessionName};
 use rookery_base::level::Level;
+use rookery_base::limits::STALLED_AFTER;
 use rookery_shard::{BrokerTerms, ClaimKey, Command, Lifetime, Trim};
 use rookery_storage::messages::{Amount, Key, MessageStore};
 use tokio::time::sleep;
@@ -34,9 +35,6 @@ const TRIMMED_QUEUES: usize = 1024;
 const TRIMMED: Amount = Amount { messages: 32_768, bytes: 16 << 20 };
 /// How long a queue waits whose oldest message cannot be read. The store copies it from another replica meanwhile.
 const UNREADABLE_MILLIS: u64 = 10_000;
-
-/// How long links wait for a full queue from which no message leaves.
-const STALLED_AFTER: Duration = Duration::from_secs(30);
 
 /// What is kept of a shard between two rounds.
 #[derive(Default)]
@@ -143,6 +141,7 @@ async fn lead(
         follow_terms(&config, shard, &replica, full, &mut memory).await;
         find_stalled(&config, shard, &replica, &mut memory).await;
     }
+    replica.read(|state| replica.source.find_removed(state));
     trim(&config, shard, &replica).await;
     named::find_oldest(&replica).await;
     if config.clock.now() >= memory.next_sweep {

@@ -1,5 +1,5 @@
-//! PURE. The consumers of a node in one shard, and the jobs that they have. A new leader knows nothing of them. It is told
-//! all of this, so that it gives no job to a second consumer.
+//! PURE. The consumers of a node in one shard, and the jobs that they have. The node reports them to each new leader, so
+//! that the leader gives no job to a second consumer.
 
 use std::collections::BTreeMap;
 
@@ -31,13 +31,16 @@ struct Consuming {
     held: BTreeMap<JobId, JobTerms>,
     /// The jobs that it has finished, until the leader confirms them. Without [`JobTerms`]: until a link takes them.
     finished: BTreeMap<(QueueId, u64), u32>,
+    /// Set if it has unsubscribed while there was no link: the last assignment that it took. The next leader must withdraw
+    /// the later ones.
+    left_after: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     Open,
     Leaving,
-    /// It stays only for its finished jobs.
+    /// It stays only until the leader knows what it has done.
     Closed,
 }
 
@@ -50,8 +53,15 @@ impl Consumers {
         is_linked: bool,
     ) -> Option<ConsumerOrder> {
         if let ConsumerOrder::Open { terms, credit } = &order {
-            let (held, finished) = (BTreeMap::new(), BTreeMap::new());
-            let new = Consuming { worker, terms: terms.clone(), credit: *credit, state: State::Open, held, finished };
+            let new = Consuming {
+                worker,
+                terms: terms.clone(),
+                credit: *credit,
+                state: State::Open,
+                held: BTreeMap::new(),
+                finished: BTreeMap::new(),
+                left_after: None,
+            };
             self.all.insert(consumer, new);
         }
         let known = self.all.get_mut(&consumer)?;
@@ -70,7 +80,11 @@ impl Consumers {
                 jobs.iter().for_each(|(job, _)| _ = known.held.remove(job));
             }
             ConsumerOrder::Leave => known.state = State::Leaving,
-            ConsumerOrder::Close { .. } => {
+            ConsumerOrder::Close { touched } => {
+                let may_have_assignments = self.has_new_orders && known.terms.session.is_some();
+                if may_have_assignments && known.state == State::Leaving && !is_linked {
+                    known.left_after = Some(*touched);
+                }
                 known.state = State::Closed;
                 known.held.clear();
                 self.forget_if_over(consumer);
@@ -91,7 +105,7 @@ impl Consumers {
     }
 
     fn forget_if_over(&mut self, consumer: Consumer) {
-        if self.all.get(&consumer).is_some_and(|known| known.state == State::Closed && known.finished.is_empty()) {
+        if self.all.get(&consumer).is_some_and(Consuming::is_over) {
             self.all.remove(&consumer);
         }
     }
@@ -132,19 +146,24 @@ impl Consumers {
         self.deferred.clear();
         for (consumer, known) in &mut self.all {
             requests.extend(known.introduce(self.has_new_orders).into_iter().map(|it| Request::Consume(*consumer, it)));
+            known.left_after = None;
             if !self.has_new_orders {
                 known.finished.clear();
             }
         }
-        self.all.retain(|_, known| known.state != State::Closed || !known.finished.is_empty());
+        self.all.retain(|_, known| !known.is_over());
         requests
     }
 }
 
 impl Consuming {
+    fn is_over(&self) -> bool {
+        self.state == State::Closed && self.finished.is_empty() && self.left_after.is_none()
+    }
+
     fn introduce(&self, has_new_orders: bool) -> Vec<ConsumerOrder> {
         let mut terms = self.terms.clone();
-        if self.state == State::Closed {
+        if self.state == State::Closed && self.left_after.is_none() {
             // It must not replace a later consumer of its session.
             terms.session = None;
         }
@@ -162,8 +181,37 @@ impl Consuming {
         match self.state {
             State::Open => orders.push(ConsumerOrder::Finish { finished: Vec::new(), credit: self.credit }),
             State::Leaving => orders.extend(has_new_orders.then_some(ConsumerOrder::Leave)),
-            State::Closed => orders.push(ConsumerOrder::Close { touched: u64::MAX }),
+            State::Closed => {
+                orders.extend(self.left_after.map(|_| ConsumerOrder::Leave));
+                orders.push(ConsumerOrder::Close { touched: self.left_after.unwrap_or(u64::MAX) });
+            }
         }
         orders
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rookery_base::ids::{BrokerId, Epoch, GroupId, Nonce, SessionId, SessionName};
+
+    use super::*;
+
+    #[test]
+    fn the_next_leader_hears_that_a_session_has_unsubscribed_without_a_link() {
+        let session = Some((SessionName { shard: GroupId(1), id: SessionId(4) }, Epoch(5)));
+        let terms = ConsumerTerms { broker: BrokerId(1), share: "$share/g/t".into(), client: 0, session, replay: None };
+        let orders = [
+            ConsumerOrder::Open { terms, credit: JobCredit::default() },
+            ConsumerOrder::Leave,
+            ConsumerOrder::Close { touched: 7 },
+        ];
+        let consumer = Consumer { nonce: Nonce(1), number: 1 };
+        let mut consumers = Consumers::default();
+        consumers.enable_new_orders();
+        for order in orders.clone() {
+            consumers.on_order((WorkerId(0), consumer), order, false);
+        }
+        assert_eq!(consumers.begin_link(), orders.map(|order| Request::Consume(consumer, order)));
+        assert_eq!(consumers.begin_link(), []);
     }
 }

@@ -12,16 +12,16 @@ use rookery_base::level::Level;
 use rookery_shard::dispatch::MemberKey;
 use rookery_shard::worker_api::FeedEvent;
 use rookery_shard::{ClaimKey, Command};
-use tokio::time::{Sleep, sleep};
+use tokio::sync::Notify;
+use tokio::time::{Instant, Sleep, sleep, timeout_at};
 
 use super::FeedsConfig;
 use super::replica::Replica;
 
 /// How long finished jobs wait to be committed. Their nodes repeat them to a new leader.
 const SETTLE_EVERY: Duration = Duration::from_millis(100);
-/// How long a new leader waits for the nodes to say which jobs their consumers have, and how often it looks.
+/// How long a new leader waits for the nodes to say which jobs their consumers have.
 const NODES_WITHIN: Duration = Duration::from_secs(2);
-const NODES_EVERY: Duration = Duration::from_millis(5);
 /// Reports of one shard that a worker may have in its mailbox.
 const UNREAD_REPORTS: usize = 16;
 
@@ -43,7 +43,7 @@ pub(super) async fn run(config: Arc<FeedsConfig>, shard: GroupId) {
         }
         let Some(replica) = config.sources.replica(shard) else { continue };
         committed.into_iter().for_each(|is_committed| replica.source.dispatch(|it| it.settled(is_committed)));
-        await_nodes(&config, &replica).await;
+        await_nodes(&config, &replica, &woken).await;
         if let Some(now) = config.host.time() {
             replica.source.dispatch(|it| it.set_time(now));
         }
@@ -65,11 +65,11 @@ pub(super) async fn run(config: Arc<FeedsConfig>, shard: GroupId) {
     }
 }
 
-/// Lets a new leader hear which jobs the consumers have, so that it gives none of them to another.
-async fn await_nodes(config: &FeedsConfig, replica: &Replica) {
-    let began = config.clock.now();
-    while !replica.source.knows_consumers(|| config.meta.live(), config.clock.now().since(began) >= NODES_WITHIN) {
-        sleep(NODES_EVERY).await;
+/// A new leader waits until each node has reported the jobs of its consumers. Otherwise it would dispatch those jobs again.
+async fn await_nodes(config: &FeedsConfig, replica: &Replica, woken: &Notify) {
+    let (deadline, mut is_late) = (Instant::now() + NODES_WITHIN, false);
+    while !replica.source.knows_consumers(|| config.meta.live(), is_late) {
+        is_late = timeout_at(deadline, woken.notified()).await.is_err() || Instant::now() >= deadline;
     }
 }
 

@@ -113,6 +113,11 @@ impl Following {
         self.request(Request::Feed(reader, order));
     }
 
+    /// The worker and the connection of a reader.
+    pub(super) fn owner_of(&self, reader: Reader) -> Option<(WorkerId, Nonce)> {
+        self.readers.get(&reader).map(|(owner, _)| *owner)
+    }
+
     pub(super) fn consume(&mut self, worker: WorkerId, consumer: Consumer, order: ConsumerOrder) {
         if let Some(order) = self.consumers.on_order((worker, consumer), order, self.link.is_some()) {
             self.request(Request::Consume(consumer, order));

@@ -208,6 +208,12 @@ impl Link {
             Reply::JobsWithTerms(jobs) => {
                 self.pass_jobs(jobs.into_iter().map(|(to, job, terms)| (to, Job { terms: Some(terms), ..job })));
             }
+            Reply::Removed(reader) => {
+                let owner = self.state.lock().following.owner_of(reader);
+                if let Some((worker, nonce)) = owner {
+                    config.post(worker, FeedEvent::Removed(nonce));
+                }
+            }
             Reply::Confirmed(jobs) => self.state.lock().following.consumers.on_confirmed(jobs),
             Reply::Disk(replicas) => return self.take(Reply::Disks(Disks { replicas, others: DiskFill::Room })),
             Reply::Disks(disks) => {

@@ -1,6 +1,6 @@
 //! PURE. The leader's end of the links of one shard: who reads which queue, and who has which version of the filters.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
 use imbl::ordmap::DiffItem;
@@ -27,6 +27,8 @@ pub(super) struct Readers {
     /// `None` until this node has led the shard for a moment.
     usage: Option<QueueUsage>,
     by_queue: BTreeMap<QueueId, Reading>,
+    /// The queues whose readers have opened, or whose messages were removed, since [`Readers::find_removed`].
+    unchecked: BTreeSet<QueueId>,
     pub(super) dispatchers: Dispatchers,
     /// Whether the nodes have told this leader which jobs their consumers have, or it has stopped waiting for them.
     pub(super) knows_consumers: bool,
@@ -62,6 +64,8 @@ struct Follower {
     jobs: Vec<(Consumer, Job)>,
     /// The finished jobs that it has yet to hear are committed.
     confirmed: BTreeMap<(Consumer, QueueId), Vec<Range<u64>>>,
+    /// Its readers that want removed messages.
+    removed: Vec<Reader>,
     disk: Disks,
     /// What it was last told about disks, and about what the queues hold.
     told_disk: Option<Disks>,
@@ -110,6 +114,7 @@ impl Readers {
         self.dispatchers.end_link(link);
         if self.links.is_empty() {
             self.usage = None;
+            self.unchecked.clear();
             self.knows_consumers = false;
         }
     }
@@ -174,6 +179,24 @@ impl Readers {
         }
     }
 
+    /// An administrator has removed messages from these queues.
+    pub(super) fn shortened(&mut self, queues: Vec<QueueId>) {
+        self.unchecked.extend(queues.into_iter().filter(|queue| self.by_queue.contains_key(queue)));
+    }
+
+    /// Tells the nodes which readers want removed messages. `has_lost`: whether a queue has had any of these positions,
+    /// and has it no more.
+    pub(super) fn find_removed(&mut self, has_lost: impl Fn(QueueId, &Positions) -> bool) {
+        for queue in std::mem::take(&mut self.unchecked) {
+            if let Some(reading) = self.by_queue.get(&queue).filter(|it| has_lost(queue, &it.cursor.wants))
+                && let Some(follower) = self.links.get_mut(&reading.link)
+            {
+                follower.removed.push(Reader { queue, epoch: reading.epoch });
+                wake(&mut self.woken, reading.link);
+            }
+        }
+    }
+
     pub(super) fn on_request(&mut self, link: LinkId, request: Request) {
         let Some(follower) = self.links.get_mut(&link) else { return };
         match request {
@@ -231,6 +254,7 @@ impl Readers {
                     wake(&mut self.woken, displaced);
                 }
                 self.by_queue.insert(queue, Reading { epoch, link, cursor: Cursor { wants, credit }, is_ready: false });
+                self.unchecked.insert(queue);
             }
             FeedOrder::Credit(more) => {
                 let Some(reading) = self.reading(link, reader) else { return };
@@ -294,6 +318,7 @@ impl Readers {
         replies.extend(
             frames(confirmed.collect(), |(.., it)| 32 + 20 * it.ranges().len()).into_iter().map(Reply::Confirmed),
         );
+        replies.extend(follower.removed.drain(..).map(Reply::Removed));
         replies.extend((follower.told_disk.replace(fullest) != Some(fullest)).then(|| fullest.reply()));
         if let Some(now) =
             self.usage.as_ref().filter(|now| follower.told_usage.as_ref().is_none_or(|it| !it.ptr_eq(now)))

@@ -12,6 +12,7 @@ use rookery_base::blocking::spawn_blocking;
 use rookery_base::clock::{Moment, UnixMillis};
 use rookery_base::consensus::{BoxFuture, GroupStatus, SharedConsensus};
 use rookery_base::ids::{BrokerId, GroupId, Incarnation, QueueId};
+use rookery_base::level::Level;
 use rookery_base::limits::USUAL_PACKET_BYTES;
 use rookery_base::topics::Partition;
 use rookery_shard::dispatch::{Dispatchers, LinkId, MemberKey, TURN};
@@ -147,9 +148,10 @@ impl Source {
     }
 
     /// Only the leader reports, so that each message is counted once.
-    pub(super) fn changed(&self, News { dropped, first_drops, shared, filters, .. }: News) {
+    pub(super) fn changed(&self, News { dropped, first_drops, shared, shortened, filters, .. }: News) {
         self.dispatch(|dispatchers| dispatchers.changed(shared));
         let State { readers, reports, .. } = &mut *self.state.lock();
+        readers.shortened(shortened);
         filters.into_iter().for_each(|(version, change)| readers.journal.push(version, change));
         for ClaimKey { broker, client } in first_drops.into_iter().filter(|_| readers.has_links()) {
             let queue = Partition::shown(&client);
@@ -159,6 +161,13 @@ impl Source {
             reports.entry(broker).or_default().merge(later);
             self.dispatcher.notify_one();
         }
+    }
+
+    /// See [`Readers::find_removed`]. Only a shard of level 14 removes messages.
+    pub(super) fn find_removed(&self, state: &ShardState) {
+        let can_remove = state.level() >= Level::WORK_QUEUES;
+        let has_lost = |id, wants: &Positions| can_remove && state.queue(id).is_some_and(|queue| queue.has_lost(wants));
+        self.change(|readers| readers.find_removed(has_lost));
     }
 
     pub(super) fn take_reports(&self) -> Option<(BrokerId, QueueReports)> {

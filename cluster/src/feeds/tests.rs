@@ -162,6 +162,28 @@ fn a_reader_has_turns_while_it_has_credit_and_until_a_later_one_comes() {
 }
 
 #[test]
+fn a_node_hears_of_a_reader_that_wants_removed_messages() {
+    let mut readers = Readers::default();
+    readers.begin_link(1, A);
+    let is_told = |readers: &mut Readers, removed| {
+        readers.find_removed(|_, wants| wants.contains(removed));
+        readers.next_news(1).contains(&Reply::Removed(READER))
+    };
+    readers.on_request(1, Request::Feed(READER, open(5, 70)));
+    assert!(!is_told(&mut readers, 4));
+    readers.shortened(vec![READER.queue]);
+    assert!(is_told(&mut readers, 6));
+    assert!(!is_told(&mut readers, 6), "only once");
+
+    // The next leader has applied the removal before the reader opens.
+    let mut readers = Readers::default();
+    readers.shortened(vec![READER.queue]);
+    readers.begin_link(1, A);
+    readers.on_request(1, Request::Feed(READER, open(5, 70)));
+    assert!(is_told(&mut readers, 6));
+}
+
+#[test]
 fn a_link_hears_what_the_nodes_have_seen_only_when_a_suback_can_leave() {
     let mut readers = Readers::default();
     [(1, A), (2, B)].into_iter().for_each(|(link, node)| readers.begin_link(link, node));

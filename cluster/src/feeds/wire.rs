@@ -55,6 +55,8 @@ pub(super) enum Reply {
     Confirmed(Vec<(Consumer, QueueId, Positions)>),
     /// Replaces `Disk` while a node sends [`Request::Disks`].
     Disks(Disks),
+    /// An administrator has removed messages that this reader wants, so it would wait for ever.
+    Removed(Reader),
 }
 
 impl Disks {

@@ -59,7 +59,7 @@ async fn an_operator_reads_and_removes_the_messages_of_a_queue_a_session_and_a_p
         assert_eq!(cli(&cluster, &format!("backlog list {backlog}")).await, json!([]), "{backlog}");
     }
 
-    // This consumer never reads its socket, so it acknowledges nothing.
+    // The consumer does not acknowledge the job, so the job times out and becomes a dead letter.
     cli(&cluster, "queue update jobs --max-deliveries 1 --ack-timeout 1s").await;
     resumed.subscribe(&[("$queue/jobs", QoS::AtLeastOnce)]).await.expect("is granted");
     publish("t/5", b"poison").await;

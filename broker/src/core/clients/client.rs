@@ -16,7 +16,7 @@ use super::reads::Reads;
 use super::turns::FirstRequests;
 use crate::core::keys::{RouteIndex, RouteSet, TenantIndex};
 use crate::core::tenants::{Matches, of_session, of_will};
-use crate::core::view::Admitted;
+use crate::core::view::{Admitted, Principal};
 use crate::core::will::birth::BirthTopic;
 use crate::mqtt::codec::QoS;
 use crate::mqtt::session::{Owed, Session, Settings};
@@ -297,6 +297,11 @@ impl Client {
             self.has_unawaited = true;
             self.unawaited_routes = self.unawaited_routes.with(routes);
         }
+    }
+
+    /// Whether it is a link or a push subscription. These keep their copy of what they publish, so they can wait for room.
+    pub fn moves_messages(&self) -> bool {
+        self.session.is_link() || self.admitted.principal == Principal::Push
     }
 
     /// Whether it has published a message of which it cannot know when all subscribers have it.

@@ -34,6 +34,15 @@ impl Core {
         out.push(Effect::Kicked { ticket, kicked: Kicked { disconnected: true, session } });
     }
 
+    /// Disconnects a client whose feed waits for messages that an administrator has removed.
+    pub(in crate::core) fn on_removed(&mut self, nonce: Nonce, out: &mut Vec<Effect>) {
+        let what = "an administrator removed messages from this client's queue";
+        let ending = Ending::with(ReasonCode::ADMINISTRATIVE_ACTION, what);
+        if let Some(key) = self.clients.by_claim(nonce) {
+            self.end_with(key, ending, Farewell::lost(Cause::Server(ending)), out);
+        }
+    }
+
     /// Ends a session, whether its client is connected or not.
     pub(in crate::core) fn on_evict(&mut self, ticket: u64, client: &ClientKey, out: &mut Vec<Effect>) {
         if self.clients.serving(client).is_some() {

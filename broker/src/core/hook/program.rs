@@ -1,6 +1,7 @@
 //! Messages that programs publish without a connection.
 
 use rookery_base::clock::Moment;
+use rookery_base::ids::is_push_client_id;
 
 use super::{FULL, Held, INVALID, ProgramPublish};
 use crate::core::hook::{Asked, Author};
@@ -38,7 +39,7 @@ impl Core {
 
     /// Checks a program's message as a client's PUBLISH is checked. Returns whether the hook must be asked.
     fn check_program(
-        &self,
+        &mut self,
         now: Moment,
         ticket: u64,
         publish: &ProgramPublish,
@@ -65,6 +66,12 @@ impl Core {
         }
         if self.tenants.find(broker).is_some_and(|tenant| self.tenants[tenant].has_matched_too_much()) {
             return Err(Ending::with(ReasonCode::QUOTA_EXCEEDED, "the broker's topics take too long to match"));
+        }
+        if let Some(tenant) = self.tenants.find(broker)
+            && is_push_client_id(&publish.client)
+            && self.has_slow_queue(tenant, message.topic)
+        {
+            return Err(Ending::with(ReasonCode::QUOTA_EXCEEDED, "a consumer of the dead letters has a full queue"));
         }
         let behind = || self.held.has_of(&(broker, publish.client.clone()));
         let asks = settings.hook.as_ref().map_or_else(behind, |hook| hook.selects(message.topic));

@@ -49,12 +49,13 @@ impl Core {
         }
     }
 
+    /// For a route in [`Matches::full_queues`]. Other workers and nodes announce only slow subscribers there.
     fn is_slow_queue(&self, route: RouteIndex) -> bool {
-        matches!(self.routes.holder(route), Holder::SlowQueues(_))
+        !matches!(self.routes.holder(route), Holder::FullQueues(_))
     }
 
-    /// Whether a link must wait with a message, because a client that is reading has a full queue.
-    pub(super) fn has_slow_queue(&mut self, tenant: TenantIndex, topic: &str) -> bool {
+    /// Whether a link or a push subscription must wait with a message, because a client that is reading has a full queue.
+    pub(in crate::core) fn has_slow_queue(&mut self, tenant: TenantIndex, topic: &str) -> bool {
         self.tenants[tenant].matches(topic).full_queues.iter().any(|route| self.is_slow_queue(*route))
     }
 
@@ -123,7 +124,7 @@ impl Core {
         let served = plan.members.groups().take(SERVED_GROUPS).filter_map(|group| tenant.group_at(group));
         let served = Vec::from_iter(served.flat_map(|group| name_hash(&group.filter).to_be_bytes()));
         let matching = Matching { publisher: None, once, share_key: plan.members.share_key(), served: &served };
-        let is_moved = client.as_ref().is_some_and(|client| client.session().is_link()) && self.feeds.paces_links();
+        let is_moved = client.as_ref().is_some_and(|client| client.moves_messages()) && self.feeds.paces_links();
         let receivers = if message.is_birth() {
             Receivers::OfBirth
         } else if is_moved {

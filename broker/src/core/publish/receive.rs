@@ -14,7 +14,7 @@ use crate::core::{Dropped, Via};
 use crate::mqtt::codec::{QoS, Sender, Version, decode_publish};
 use crate::mqtt::session::{DedupKey, HandshakeKey, Message};
 
-/// A PUBLISH from another worker: its first byte, its body, its handshake, and its [`Message::will_qos`].
+/// A PUBLISH from another worker: the packet's first byte and body, then [`Message::handshake`] and [`Message::will_qos`].
 type Packet<'a> = (u8, &'a [u8], Option<HandshakeKey>, QoS);
 
 /// `None` if the packet is invalid.

@@ -22,7 +22,7 @@ pub struct Matches {
     pub named: Vec<RouteIndex>,
     /// For the shards in which many queues get these messages: about how many, see `Routes::add_fanout`.
     pub fanouts: Vec<RouteIndex>,
-    /// The routes that stand for the shards in which one of those queues is full. It refuses, or makes links wait.
+    /// The routes of the shards and workers that have a full queue for these messages. It refuses, or makes links wait.
     pub full_queues: Vec<RouteIndex>,
     /// Shared subscriptions. One of their members is chosen for each message.
     pub groups: Vec<GroupId>,

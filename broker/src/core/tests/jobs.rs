@@ -151,8 +151,8 @@ fn waiting(w: &World) -> u64 {
     state.partitions().keys().filter_map(|key| state.work_of(key)).map(|(_, queue)| queue.size().messages).sum()
 }
 
-/// Starts a worker that dies on `bad`. A `concurrent` one dies before it answers any job that has come with that one.
-/// Returns whether it died.
+/// Runs a worker until the queue is empty, or until the job `bad` crashes it. Returns whether it crashed. With
+/// `is_concurrent`, the crash also interrupts the jobs that arrived together with `bad`.
 fn run_worker(w: &mut World, is_concurrent: bool, done: &mut Vec<String>) -> bool {
     let mut worker = Worker::new(w, "worker");
     while !worker.read(w).is_empty() {
@@ -235,6 +235,8 @@ fn the_count_of_deliveries_outlasts_the_leader() {
     assert_eq!(restored.work_of(&key).expect("its queue").1.attempts(0).deliveries, 1);
     w.fail_over();
     assert_eq!(Worker::new(&mut w, "worker").read(&mut w), ["a#2"]);
+    w.restore();
+    assert_eq!(Worker::new(&mut w, "worker").read(&mut w), ["a#2"], "a backup has the count");
 }
 
 #[test]
@@ -432,20 +434,42 @@ fn a_queue_that_handles_failures_grants_qos_1() {
 }
 
 #[test]
-fn qos_2_jobs_that_were_assigned_before_a_crash_move_on_when_their_worker_unsubscribes() {
+fn qos_2_jobs_that_were_assigned_before_a_crash_move_on_when_their_worker_unsubscribes_or_loses_its_rights() {
+    for has_rights in [true, false] {
+        let mut w = world(QueueOptions::default());
+        let all = Vec::from_iter((0..12).map(|n| n.to_string()));
+        post_as(&mut w, ExactlyOnce, &Vec::from_iter(all.iter().map(|job| ("x", &**job))));
+        let mut connect = sessions::durable(false);
+        connect.properties.receive_maximum = NonZeroU16::new(2);
+        Worker::with(&mut w, connect.clone(), JOBS, ExactlyOnce);
+        w.fail_over();
+        if has_rights {
+            let conn = w.join(connect);
+            let filters = vec![JOBS.into()];
+            w.send(conn, &Packet::Unsubscribe(Unsubscribe { packet_id: id(2), filters, user_properties: Vec::new() }));
+        } else {
+            let acl = Arc::new(Acl::new(&[], &["j/x".into()], "s").expect("is valid"));
+            w.connecting_as(Admitted { acl, settings: w.view.settings.clone(), ..World::admitted("s") }, connect);
+        }
+        let others = Worker::new(&mut w, "other").read(&mut w).len() as u64;
+        let own = sessions::in_shard(&w, "s").expect("its session");
+        assert_eq!((others + u64::from(own.queued + own.unacknowledged), waiting(&w)), (12, others));
+    }
+}
+
+#[test]
+fn a_worker_with_qos_2_keeps_its_jobs_when_it_unsubscribes_and_subscribes_again() {
     let mut w = world(QueueOptions::default());
-    let all = Vec::from_iter((0..12).map(|n| n.to_string()));
-    post_as(&mut w, ExactlyOnce, &Vec::from_iter(all.iter().map(|job| ("x", &**job))));
-    let mut connect = sessions::durable(false);
-    connect.properties.receive_maximum = NonZeroU16::new(2);
-    Worker::with(&mut w, connect.clone(), JOBS, ExactlyOnce);
-    w.fail_over();
-    let conn = w.join(connect);
+    let mut worker = Worker::with(&mut w, sessions::durable(false), JOBS, ExactlyOnce);
+    post(&mut w, &["a"]);
+    assert_eq!(worker.read(&mut w), ["a"]);
     let filters = vec![JOBS.into()];
-    w.send(conn, &Packet::Unsubscribe(Unsubscribe { packet_id: id(2), filters, user_properties: Vec::new() }));
-    let others = Worker::new(&mut w, "other").read(&mut w).len() as u64;
-    let own = sessions::in_shard(&w, "s").expect("its session");
-    assert_eq!((others + u64::from(own.queued + own.unacknowledged), waiting(&w)), (12, others));
+    w.send(worker.conn, &Packet::Unsubscribe(Unsubscribe { packet_id: id(2), filters, user_properties: Vec::new() }));
+    let effects = w.subscribe(worker.conn, JOBS, ExactlyOnce);
+    w.settle(effects);
+    assert_eq!(worker.read(&mut w), NOTHING);
+    worker.finish(&mut w, "a");
+    assert_eq!(waiting(&w), 0);
 }
 
 #[test]

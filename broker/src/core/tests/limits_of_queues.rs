@@ -2,7 +2,8 @@
 
 use std::num::NonZeroU32;
 
-use rookery_base::limits::WhenFull;
+use rookery_base::ids::PushId;
+use rookery_base::limits::{STALLED_AFTER, WhenFull};
 use rookery_base::topics::{NamedQueue, QueueOptions};
 use rookery_shard::{BrokerFill, BrokerTerms, Command};
 
@@ -84,6 +85,122 @@ fn a_link_stops_waiting_for_a_subscriber_that_has_left_or_stalled() {
             Some(counted)
         );
     }
+}
+
+/// A message as a link sends it.
+pub(super) fn over_link(mut message: Publish) -> Packet {
+    message.properties.user_properties.push(("rookery-via".into(), "elsewhere".into()));
+    Packet::Publish(Box::new(message))
+}
+
+/// A link has 300 messages for a subscriber without a session, which takes 2 at a time and whose queue may hold 20.
+fn link_and_temporary_subscriber(w: &mut World) -> (ConnKey, ConnKey) {
+    w.configure(|settings| (settings.queue_messages, settings.send_maximum) = (20, 2));
+    let conn = w.join(Connect::new(Version::V5, "s"));
+    let effects = w.subscribe(conn, "t/#", AtLeastOnce);
+    w.settle(effects);
+    w.sent(conn, Version::V5);
+    let link = w.join(link_connect());
+    for n in 1..=300 {
+        let (topic, packet_id) = (format!("t/{n}"), Some(id(n)));
+        w.send(link, &over_link(Publish { topic, qos: AtLeastOnce, packet_id, ..Publish::default() }));
+    }
+    (link, conn)
+}
+
+#[test]
+fn a_link_waits_for_a_subscriber_without_a_session() {
+    let mut w = World::new();
+    let (link, conn) = link_and_temporary_subscriber(&mut w);
+    assert!(!w.core.wants_read(link));
+    let mut got = 0;
+    for _ in 0..200 {
+        got += acknowledge(&mut w, conn);
+        assert!(w.sent(link, Version::V5).len() <= 12, "the link is ahead by half a queue at most");
+        w.pass(SECOND);
+    }
+    assert_eq!(got, 300);
+    assert!(w.core.stats.dropped.is_empty() && w.core.wants_read(link));
+}
+
+#[test]
+fn a_link_stops_waiting_for_a_subscriber_without_a_session_that_has_left_or_stalled() {
+    for has_left in [true, false] {
+        let mut w = World::new();
+        let (link, conn) = link_and_temporary_subscriber(&mut w);
+        if has_left {
+            w.run(Input::Closed { conn });
+        } else {
+            w.pass(STALLED_AFTER - 2 * SECOND);
+            assert!(!w.core.wants_read(link));
+            w.pass(SECOND);
+        }
+        w.pass(SECOND);
+        assert_eq!(w.sent(link, Version::V5).len(), 300);
+    }
+}
+
+#[test]
+fn a_link_waits_for_the_slow_subscriber_of_another_node() {
+    let mut there = World::new();
+    let (_, conn) = link_and_temporary_subscriber(&mut there);
+    there.step(Input::Closed { conn });
+    there.now = there.now + SECOND;
+    there.step(Input::Tick);
+    let withdrawn = |effect| if let Effect::Unsubscribe { filter, .. } = effect { Some(filter) } else { None };
+    let filter = there.flush().into_iter().find_map(withdrawn).expect("it had announced a filter");
+
+    let mut w = World::new();
+    let add = InterestChange::Add { holder: PEER, broker: B, filter: filter.clone(), need: Need::Copy };
+    w.run(Input::Interest { token: 1, changes: &[add] });
+    let (office, link) = (w.join(Connect::new(Version::V5, "office")), w.join(link_connect()));
+    for (conn, topic, acknowledged) in [(office, "t/1", 1), (link, "other", 1), (link, "t/1", 0)] {
+        w.send(conn, &message(topic, 1, 0));
+        assert_eq!(w.sent(conn, Version::V5).len(), acknowledged, "{topic}");
+    }
+    w.run(Input::Interest { token: 2, changes: &[InterestChange::Remove { holder: PEER, broker: B, filter }] });
+    w.pass(SECOND);
+    assert_eq!(w.sent(link, Version::V5).len(), 1);
+}
+
+#[test]
+fn a_push_subscription_keeps_its_dead_letters_while_their_consumer_has_a_full_queue() {
+    let mut w = World::new();
+    w.shard.limits.most.messages = 2;
+    let conn = subscriber(&mut w, "t");
+    let client = PushId(1).client_id("billing");
+    let admitted = Admitted { principal: Principal::Push, ..World::admitted(&client) };
+    w.connecting_as(admitted, Connect::new(Version::V5, &*client));
+    let mut packet = BytesMut::new();
+    encode(&message("t", 1, 0), Version::V5, &mut packet).expect("encodes");
+    let is_taken = |w: &mut World| {
+        let publish = ProgramPublish {
+            broker: B,
+            client: client.clone(),
+            owner: None,
+            jti: None,
+            packet: packet.clone().freeze(),
+        };
+        let mut effects = w.run(Input::Publish { ticket: 1, publish: publish.into() });
+        effects.extend(w.pass(SECOND));
+        effects.contains(&Effect::Published { ticket: 1, reason: ReasonCode::SUCCESS })
+    };
+    assert_eq!([(); 3].map(|()| is_taken(&mut w)), [true, true, false]);
+    assert_eq!(acknowledge(&mut w, conn), 2);
+    w.pass(SECOND);
+    assert!(is_taken(&mut w));
+}
+
+#[test]
+fn a_client_that_waits_for_removed_messages_is_disconnected_and_keeps_its_session() {
+    let mut w = World::new();
+    let conn = subscriber(&mut w, "t");
+    let nonce = w.core.clients.served(conn).expect("is connected").nonce();
+    w.run(Input::Feed(&FeedEvent::Removed(nonce)));
+    let sent = w.sent(conn, Version::V5);
+    assert!(matches!(&sent[..], [Packet::Disconnect(it)] if it.reason == ReasonCode::ADMINISTRATIVE_ACTION));
+    w.run(Input::Closed { conn });
+    assert!(in_shard(&w, "s").is_some());
 }
 
 #[test]

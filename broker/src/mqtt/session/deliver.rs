@@ -104,10 +104,11 @@ impl Session {
     }
 
     fn enqueue(&mut self, now: Moment, message: &mut Message<'_>, qos: QoS, retain: bool, ids: &[u32]) -> Delivery {
-        if !self.window.has_room(message.size()) {
+        let bytes = message.size();
+        if !(self.window.has_room(bytes) || message.is_moved() && self.window.has_room_for_moved(bytes)) {
             return Delivery::Dropped(Dropped::QueueFull);
         }
-        self.window.queued_bytes += message.size();
+        self.window.queued_bytes += bytes;
         self.window.queue.made().push_back(message.keep(now, qos, retain, ids));
         Delivery::Queued
     }
@@ -226,6 +227,16 @@ impl Session {
             self.write_pubrel(out, entry.id, ReasonCode::SUCCESS);
         }
         self.pump(now, out)
+    }
+
+    /// Whether the queue behind its receive window is at least half full.
+    pub fn is_behind(&self) -> bool {
+        self.window.is_half_full()
+    }
+
+    /// Changes with each delivery of QoS 1 or 2 that does not come from a shard's queue.
+    pub fn next_packet_id(&self) -> PacketId {
+        self.window.next_id()
     }
 
     /// Bytes in the queue.

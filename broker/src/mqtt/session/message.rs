@@ -182,6 +182,15 @@ impl<'a> Message<'a> {
         self.will_qos != QoS::AtMostOnce
     }
 
+    /// Whether a link has brought it, or it is the dead letter of a push subscription. Their user properties show that at
+    /// every node.
+    #[cold]
+    pub fn is_moved(&self) -> bool {
+        let has =
+            |name: &[u8]| self.properties.parts().iter().any(|part| part.windows(name.len()).any(|it| it == name));
+        has(b"\x26\x00\x0brookery-via") || has(b"\x26\x00\x14rookery-subscription")
+    }
+
     /// A message that the node makes itself.
     pub fn own(topic: &'a str, qos: QoS, properties: Forwardable<'a>, payload: &'a [u8]) -> Self {
         let publish = PublishRef {

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use rookery_shard::SEND_WINDOW;
+use rookery_shard::{QueueSize, SEND_WINDOW};
 
 use super::feed::{Feed, is_of_feed};
 use super::message::Kept;
@@ -14,6 +14,9 @@ use crate::rare::Rare;
 
 /// The first identifier that no [`Feed`] uses.
 const FIRST_BESIDE_FEED: PacketId = PacketId::MIN.saturating_add(SEND_WINDOW as u16);
+
+/// Further room in a queue for the messages that a link sends until it hears that it must wait.
+const MOVED_SLACK: QueueSize = QueueSize { messages: 1 << 16, bytes: 64 << 20 };
 
 /// QoS 1 and 2 publishes towards one client.
 #[derive(Debug)]
@@ -85,6 +88,22 @@ impl SendWindow {
     /// Whether the queue has room for another message of this size.
     pub fn has_room(&self, bytes: usize) -> bool {
         self.queue.len() < self.queue_messages && self.queued_bytes + bytes <= self.queue_bytes
+    }
+
+    /// The same for a message that [is moved](super::Message::is_moved).
+    pub fn has_room_for_moved(&self, bytes: usize) -> bool {
+        self.queue.len() < self.queue_messages.saturating_add(MOVED_SLACK.messages as usize)
+            && self.queued_bytes + bytes <= self.queue_bytes.saturating_add(MOVED_SLACK.bytes as usize)
+    }
+
+    /// Whether the queue is at least half full.
+    pub fn is_half_full(&self) -> bool {
+        self.queue.len() >= self.queue_messages.div_ceil(2) || self.queued_bytes >= self.queue_bytes.div_ceil(2)
+    }
+
+    /// Where the search for the next packet identifier begins. It changes with each delivery.
+    pub fn next_id(&self) -> PacketId {
+        self.next
     }
 
     /// Takes a packet identifier for a PUBLISH that is about to be sent.

@@ -77,8 +77,10 @@ impl Members {
         self.all.len()
     }
 
-    pub fn has(&self, key: MemberKey) -> bool {
-        self.all.contains_key(&key)
+    /// Notes that a member cannot get a job. Members that have left are forgotten, which bounds the list.
+    pub fn note_declined(&self, key: MemberKey, job: &mut Known) {
+        job.declined_by.retain(|member| self.all.contains_key(member));
+        job.declined_by.push(key);
     }
 
     /// The positions of the jobs that a member has.
@@ -105,6 +107,8 @@ impl Members {
         for (key, member) in &self.all {
             match member.terms.session {
                 Some((other, later)) if other == session && later > epoch => return None,
+                // The connection has subscribed again, and its client still has the jobs of the earlier subscription.
+                Some((_, same)) if same == epoch && member.is_leaving => {}
                 Some((other, _)) if other == session => replaced.push(*key),
                 _ => {}
             }

@@ -174,8 +174,7 @@ impl Dispatcher {
             return;
         };
         if failure == Failure::Declined {
-            known.declined_by.retain(|member| self.members.has(*member));
-            known.declined_by.push(key);
+            self.members.note_declined(key, &mut known);
         }
         self.backlog.insert(job.position, known, Wait::Blocked);
         self.given_back.push((job.position, failure));
@@ -207,8 +206,7 @@ impl Dispatcher {
         if let Some((number, _)) = found {
             self.unsettled.withdrawn.push(number);
             if let Some(known) = self.moving.get_mut(&position) {
-                known.declined_by.retain(|member| self.members.has(*member));
-                known.declined_by.push(key);
+                self.members.note_declined(key, known);
             }
         }
     }
@@ -225,10 +223,9 @@ impl Dispatcher {
     pub fn close(&mut self, key: MemberKey, touched: u64) {
         let Some((member, jobs)) = self.members.remove(key) else { return };
         self.unsettled.assigning.retain(|assigning| assigning.member != key);
-        if let Some((session, own_after)) = member.session().zip(member.own_after) {
-            // A session that has unsubscribed would never come for those of its earlier connections.
-            self.departed.push((session, if member.is_leaving { touched } else { touched.max(own_after) }));
-        }
+        // A session that has unsubscribed would never come for those of its earlier connections.
+        let after = if member.is_leaving { Some(touched) } else { member.own_after.map(|own| own.max(touched)) };
+        self.departed.extend(member.session().zip(after));
         for (position, known) in jobs {
             self.backlog.insert(position, known, Wait::Blocked);
         }

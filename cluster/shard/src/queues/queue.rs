@@ -154,6 +154,11 @@ impl Queue {
         &self.waiting
     }
 
+    /// Whether a message at one of these positions has left it.
+    pub fn has_lost(&self, positions: &Positions) -> bool {
+        positions.without(&self.waiting).ranges().first().is_some_and(|range| range.start < self.next)
+    }
+
     /// The position of its oldest message, or else of the next one.
     pub fn first(&self) -> u64 {
         self.waiting.ranges().first().map_or(self.next, |range| range.start)

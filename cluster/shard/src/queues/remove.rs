@@ -45,8 +45,8 @@ pub struct Removal {
 pub struct Removed {
     /// The number of messages that the queue has lost.
     pub messages: u64,
-    /// See [`ShardState::reader_of`]. That connection has asked for the removed messages by their positions, and would wait
-    /// for them for ever. So the proposer must disconnect the client.
+    /// See [`ShardState::reader_of`]. That connection has asked for the removed messages by their positions, and may have some
+    /// in memory. So the proposer disconnects the client.
     pub reader: Option<Epoch>,
 }
 
@@ -97,6 +97,7 @@ impl ShardState {
         for range in positions.ranges() {
             self.queues.report(id, Fate::Removed, range.end - range.start, || Messages::Stored(id, range.clone()));
         }
+        self.queues.news.shortened.push(id);
         self.note_if_shared(id);
         self.queues.note_command();
         Outcome::Removed(removed)

@@ -21,6 +21,8 @@ pub enum FeedEvent {
     Appended { shard: GroupId, through: u64 },
     /// Messages for the worker's connections. Each connection gets the positions that it wants once, and in order.
     Messages(Vec<(Nonce, Stretch)>),
+    /// An administrator has removed messages that this connection waits for. It must end.
+    Removed(Nonce),
     /// Messages of shared queues for the worker's connections.
     Jobs(Vec<(Consumer, Job)>),
     /// The worker calls [`Receipt::done`], which shows that it has handled the earlier events.

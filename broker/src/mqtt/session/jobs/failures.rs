@@ -45,7 +45,7 @@ impl Departure {
     }
 }
 
-/// What its queue and its history ask for one job.
+/// How one job is delivered. This follows from its queue's options and from its earlier failures.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct JobRules {
     /// See [`QueueOptions`].

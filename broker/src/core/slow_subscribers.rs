@@ -1,0 +1,115 @@
+//! Makes links wait for subscribers that have no persistent session and are falling behind. Shards do the same for the
+//! queues of persistent sessions.
+//!
+//! Once messages of a link fill half of such a subscriber's queue, its worker announces the subscriber's filter to all
+//! workers and nodes, in the form of a full queue's filter. It withdraws the filter when the queue is shorter again.
+
+use std::collections::BTreeMap;
+use std::mem;
+use std::sync::Arc;
+
+use rookery_base::clock::Moment;
+use rookery_base::ids::{BrokerId, GroupId};
+use rookery_base::limits::STALLED_AFTER;
+use rookery_base::topics::{FilterWithExceptions, matches, validate_filter};
+use rookery_shard::worker_api::{Holder, Need};
+
+use super::{ConnKey, Core, Effect};
+use crate::mqtt::codec::PacketId;
+
+/// Most filters that are announced for one subscriber. A link waits at its first message for any of them.
+const FILTERS: usize = 64;
+/// Stands for this worker's own slow subscribers in its index. No shard has this group.
+const OWN: Holder = Holder::SlowQueues(GroupId::METADATA);
+
+#[derive(Debug, Default)]
+pub(super) struct SlowSubscribers {
+    by_conn: BTreeMap<ConnKey, SlowSubscriber>,
+    /// The number of subscribers for which each filter is announced.
+    announced: BTreeMap<(BrokerId, Arc<str>), usize>,
+    /// What other workers and nodes have yet to be told.
+    untold: Vec<Effect>,
+}
+
+#[derive(Debug)]
+struct SlowSubscriber {
+    broker: BrokerId,
+    filters: Vec<Arc<str>>,
+    /// The identifier of its next delivery, and since when it has had that.
+    next_id: PacketId,
+    since: Moment,
+    /// Whether it has taken no message for [`STALLED_AFTER`]. Links do not wait for it until it takes one.
+    is_stalled: bool,
+}
+
+impl SlowSubscribers {
+    pub(super) fn are_due(&self) -> bool {
+        !self.untold.is_empty()
+    }
+
+    pub(super) fn flush(&mut self, out: &mut Vec<Effect>) {
+        out.append(&mut self.untold);
+    }
+}
+
+impl Core {
+    /// A message of a link or a push subscription on `topic` was queued for the client, whose queue is at least half full.
+    #[cold]
+    pub(super) fn announce_slow(&mut self, now: Moment, key: ConnKey, topic: &str) {
+        let Some(client) = self.clients.served(key).filter(|_| self.feeds.paces_links()) else { return };
+        let (broker, next_id) = (client.broker(), client.session().next_packet_id());
+        let new = || SlowSubscriber { broker, filters: Vec::new(), next_id, since: now, is_stalled: false };
+        let slow = self.slow_subscribers.by_conn.entry(key).or_insert_with(new);
+        if slow.is_stalled || slow.filters.len() >= FILTERS || slow.filters.iter().any(|it| matches(it, topic)) {
+            return;
+        }
+        let mut filters = client.filters().filter_map(|filter| Some(validate_filter(filter).ok()?.filter));
+        let Some(filter) = filters.find(|filter| matches(filter, topic)).map(Arc::<str>::from) else { return };
+        slow.filters.push(filter.clone());
+        let text = FilterWithExceptions::without_exceptions(&filter);
+        let subscribers = self.slow_subscribers.announced.entry((broker, filter)).or_default();
+        *subscribers += 1;
+        if *subscribers == 1 {
+            self.tenants[client.tenant()].add_route(self.routes.to(OWN), &text, Need::Copy);
+            let token = self.barriers.next_token();
+            self.slow_subscribers.untold.push(Effect::Subscribe { broker, filter: text, need: Need::Copy, token });
+        }
+    }
+
+    /// Lets links go on whose subscribers have caught up, left or stalled.
+    pub(super) fn tick_slow_subscribers(&mut self, now: Moment) {
+        for (key, mut slow) in mem::take(&mut self.slow_subscribers.by_conn) {
+            let session = self.clients.served(key).map(|client| client.session());
+            let Some(next_id) = session.filter(|it| it.is_behind()).map(|it| it.next_packet_id()) else {
+                self.withdraw_slow(slow.broker, slow.filters);
+                continue;
+            };
+            if mem::replace(&mut slow.next_id, next_id) != next_id {
+                slow.since = now;
+            }
+            slow.is_stalled = now.since(slow.since) >= STALLED_AFTER;
+            if slow.is_stalled {
+                self.withdraw_slow(slow.broker, mem::take(&mut slow.filters));
+            }
+            self.slow_subscribers.by_conn.insert(key, slow);
+        }
+    }
+
+    fn withdraw_slow(&mut self, broker: BrokerId, filters: Vec<Arc<str>>) {
+        for filter in filters {
+            let key = (broker, filter);
+            let Some(subscribers) = self.slow_subscribers.announced.get_mut(&key) else { continue };
+            *subscribers -= 1;
+            if *subscribers > 0 {
+                continue;
+            }
+            self.slow_subscribers.announced.remove(&key);
+            let text = FilterWithExceptions::without_exceptions(&key.1);
+            if let Some(tenant) = self.tenants.find(broker) {
+                self.tenants[tenant].remove_route(self.routes.to(OWN), &text);
+                self.tenants.drop_idle(tenant);
+            }
+            self.slow_subscribers.untold.push(Effect::Unsubscribe { broker, filter: text, need: Need::Copy });
+        }
+    }
+}
