@@ -52,8 +52,10 @@ pub struct Rig {
 pub struct TestView {
     /// When the node's lease ends.
     pub serving_until: Moment,
-    /// The wall clock, which is also the cluster time.
+    /// The cluster time, and the wall clock if that is right.
     pub wall: UnixMillis,
+    /// How far the node's wall clock is ahead of that, milliseconds.
+    pub clock_error: i64,
     /// Whether there are other nodes to which clients can be sent.
     pub has_other_nodes: bool,
     /// See [`View::closes_on_transient`].
@@ -72,7 +74,7 @@ impl View for TestView {
     }
 
     fn wall(&self) -> UnixMillis {
-        self.wall
+        UnixMillis(self.wall.0.saturating_add_signed(self.clock_error))
     }
 
     fn elsewhere(&self, transport: Transport) -> Option<String> {
@@ -150,6 +152,7 @@ impl Rig {
             view: TestView {
                 serving_until: Moment(Duration::from_secs(1 << 30)),
                 wall: UnixMillis(1_000_000),
+                clock_error: 0,
                 has_other_nodes: false,
                 closes_on_transient: false,
                 known_epoch: Epoch(0),

@@ -5,6 +5,7 @@
 mod cluster;
 mod ledger;
 mod program;
+mod store;
 
 use proptest::prelude::*;
 

@@ -9,8 +9,9 @@ use rookery_shard::{BrokerFill, BrokerTerms, Command};
 
 use super::ledger::{EXPIRY, Excuses, LOWERED_AGE, Ledger, Sent};
 use super::program::{CLIENTS, Kind, Post, Setup, Step, TOPICS, Terms};
+use super::store::Store;
 use crate::core::tests::jobs::{delivery_of, jobs_queue};
-use crate::core::tests::limits_of_queues::link_connect;
+use crate::core::tests::limits_of_queues::{link_connect, over_link};
 use crate::core::tests::*;
 use crate::mqtt::codec::Will;
 
@@ -32,6 +33,8 @@ struct Client {
     unanswered: Vec<Delivered>,
     /// The last message that it has got from its session's queue for the first time.
     last_queued: Option<usize>,
+    /// The retained messages that it is owed only because it has subscribed since.
+    retained: BTreeSet<usize>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -48,6 +51,7 @@ pub struct Cluster {
     world: World,
     setup: Setup,
     queue: NamedQueue,
+    store: Store,
     ledger: Ledger,
     clients: [Client; CLIENTS + 1],
     /// The ordinary publisher, the link, and the subscriber of `$dropped/#`.
@@ -55,6 +59,8 @@ pub struct Cluster {
     auditor: ConnKey,
     /// What the named queue has kept for replays.
     log: BTreeSet<usize>,
+    /// The last acknowledged retained message of each topic.
+    retained: BTreeMap<u8, usize>,
     /// The jobs that a client has acknowledged since the last failure.
     done: BTreeSet<usize>,
     /// Whether something has happened after which the counts of deliveries, the order of jobs, or the log may differ.
@@ -86,16 +92,20 @@ impl Cluster {
         });
         let queue = jobs_queue(setup.partitions, setup.options);
         world.set_queue(&queue);
+        let store = Store::default();
+        store.attach(&mut world);
         let (publishers, auditor) = Self::join_staff(&mut world);
         let mut cluster = Self {
             world,
             setup,
             queue,
+            store,
             ledger: Ledger::default(),
             clients: Default::default(),
             publishers,
             auditor,
             log: BTreeSet::new(),
+            retained: BTreeMap::new(),
             done: BTreeSet::new(),
             may_miscount: false,
             may_reorder: setup.options.handles_failures(),
@@ -163,6 +173,7 @@ impl Cluster {
                 let effects = self.world.configure(|settings| settings.queue_age = LOWERED_AGE);
                 self.settle(effects);
             }
+            Step::SetClock(seconds) => self.world.view.clock_error = seconds * 1000,
             Step::FailOver => self.fail(World::fail_over),
             Step::Restore => {
                 // Without a persistent member, a shared subscription ends with its connections, and so do its messages.
@@ -195,14 +206,12 @@ impl Cluster {
         self.settle(effects);
     }
 
-    /// Answers the hook, and reads all connections until nothing more happens.
+    /// Answers for the hook and the store, and reads all connections until nothing more happens.
     fn settle(&mut self, mut effects: Vec<Effect>) {
         loop {
-            effects = self.world.settle(effects);
-            let asked = effects.drain(..).flat_map(|it| if let Effect::AskHook(all) = it { all } else { Vec::new() });
-            let verdicts = Vec::from_iter(asked.map(|message| (message.token, Verdict::Publish(None))));
-            if !verdicts.is_empty() {
-                effects = self.world.step(Input::Hooked(verdicts));
+            let unperformed = self.world.settle(std::mem::take(&mut effects));
+            if !unperformed.is_empty() {
+                effects = unperformed.into_iter().flat_map(|effect| self.answer_effect(effect)).collect();
                 continue;
             }
             let mut replies = Vec::new();
@@ -223,6 +232,11 @@ impl Cluster {
         }
     }
 
+    fn answer_effect(&mut self, effect: Effect) -> Vec<Effect> {
+        let Effect::AskHook(asked) = effect else { return self.store.perform(&mut self.world, effect) };
+        self.world.step(Input::Hooked(asked.iter().map(|message| (message.token, Verdict::Publish(None))).collect()))
+    }
+
     fn world_ends(&self, client: usize) -> bool {
         self.clients[client].conn.is_some_and(|conn| self.world.core.closing(conn))
     }
@@ -238,7 +252,7 @@ impl Cluster {
                     }
                 }
             }
-            // A link that is refused is disconnected.
+            // The broker refuses a link's message by disconnecting the link.
             if self.world.core.closing(conn) {
                 assert!(which == 1 && self.ledger.choices.has_tight_queues, "a publisher was disconnected");
                 self.world.step(Input::Closed { conn }).into_iter().for_each(|it| _ = self.world.perform(vec![it]));
@@ -251,6 +265,11 @@ impl Cluster {
     fn accept(&mut self, number: usize) {
         let post = self.ledger.messages[number].post;
         self.ledger.accepted_now.insert(number);
+        if post.is_retained
+            && let Some(replaced) = self.retained.insert(post.topic, number)
+        {
+            (0..CLIENTS).for_each(|at| self.cancel_retained(at, |number| number == replaced));
+        }
         let queues =
             |client: &Client| client.has_session && client.subscriptions.get(&post.kind) > Some(&QoS::AtMostOnce);
         match post.kind {
@@ -341,6 +360,7 @@ impl Cluster {
         if post.kind == Kind::Sessions
             && self.ledger.owed.contains(&debt)
             && !message.dup
+            && !message.retain
             && !post.by_link
             && !self.is_will(number)
         {
@@ -391,6 +411,9 @@ impl Cluster {
 
     fn connect(&mut self, at: usize, terms: Terms) {
         self.end_connection(at, None);
+        if terms.starts_clean || terms.is_temporary || terms.has_small_packets || terms.is_denied_last_topic {
+            self.cancel_retained(at, |_| true);
+        }
         let mut connect = Connect::new(V5, name(at));
         connect.clean_start = terms.starts_clean || terms.is_temporary;
         connect.properties.session_expiry = (!terms.is_temporary).then_some(1 << 20);
@@ -413,6 +436,7 @@ impl Cluster {
                 is_large: false,
                 expires: false,
                 by_link: false,
+                is_retained: false,
             };
             let number = self.ledger.messages.len();
             self.ledger.messages.push(Sent { post, at: 0, deliveries: 0, may_be_with: BTreeSet::new() });
@@ -474,6 +498,12 @@ impl Cluster {
         if self.clients[at].terms.is_denied_last_topic && kind != Kind::Sessions {
             return;
         }
+        if kind == Kind::Sessions {
+            match qos {
+                Some(QoS::AtLeastOnce | QoS::ExactlyOnce) => self.owe_retained(at),
+                Some(QoS::AtMostOnce) | None => self.cancel_retained(at, |_| true),
+            }
+        }
         let effects = match qos {
             Some(qos) => {
                 self.clients[at].subscriptions.insert(kind, qos);
@@ -490,18 +520,42 @@ impl Cluster {
         self.settle(effects);
     }
 
+    /// A new subscription is owed the retained messages that its client can get.
+    fn owe_retained(&mut self, at: usize) {
+        let Terms { has_small_packets, is_denied_last_topic, .. } = self.clients[at].terms;
+        for (&topic, &number) in &self.retained {
+            let Post { expires, is_large, .. } = self.ledger.messages[number].post;
+            let may_miss = expires || is_large && has_small_packets || is_denied_last_topic && topic == TOPICS - 1;
+            if self.clients[at].has_session && !may_miss && self.ledger.owed.insert((number, Some(at))) {
+                self.clients[at].retained.insert(number);
+            }
+        }
+    }
+
+    /// Retained messages are read only when the client has room. Until then, it can lose its claim to them.
+    fn cancel_retained(&mut self, at: usize, is_cancelled: impl Fn(usize) -> bool) {
+        let (cancelled, kept) =
+            std::mem::take(&mut self.clients[at].retained).into_iter().partition(|it| is_cancelled(*it));
+        self.clients[at].retained = kept;
+        for number in BTreeSet::into_iter(cancelled) {
+            self.ledger.owed.remove(&(number, Some(at)));
+        }
+    }
+
     fn publish(&mut self, post: Post) {
         let number = self.ledger.messages.len();
         self.ledger.messages.push(Sent { post, at: self.seconds(), deliveries: 0, may_be_with: BTreeSet::new() });
         let message = Publish {
             topic: post.kind.topic(post.topic),
             qos: post.qos,
+            retain: post.is_retained,
             packet_id: Some(id(number as u16 + 1)),
             payload: payload(number, post),
             properties: MessageProperties { message_expiry: post.expires.then_some(EXPIRY), ..<_>::default() },
             ..Publish::default()
         };
-        self.send(self.publishers[usize::from(post.by_link)], &Packet::Publish(Box::new(message)));
+        let packet = if post.by_link { over_link(message) } else { Packet::Publish(Box::new(message)) };
+        self.send(self.publishers[usize::from(post.by_link)], &packet);
     }
 
     fn answer(&mut self, at: usize, which: usize, is_error: bool) {
@@ -567,6 +621,7 @@ impl Cluster {
         }
         (0..CLIENTS).for_each(|at| _ = self.forget_connection(at));
         let effects = failure(&mut self.world);
+        self.store.attach(&mut self.world);
         (self.publishers, self.auditor) = Self::join_staff(&mut self.world);
         self.ledger.reported.clear();
         self.done.clear();

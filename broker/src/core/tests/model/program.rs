@@ -72,6 +72,8 @@ pub struct Post {
     /// Whether its Message Expiry Interval is 10 seconds.
     pub expires: bool,
     pub by_link: bool,
+    /// Only for [`Kind::Sessions`].
+    pub is_retained: bool,
 }
 
 /// A step for a client that is not connected does nothing.
@@ -102,6 +104,8 @@ pub enum Step {
     FillBroker(BrokerFill),
     /// `queue_age_s` becomes 20.
     LowerAge,
+    /// The worker's wall clock is set to be wrong by so many seconds.
+    SetClock(i64),
     /// The worker's node dies.
     FailOver,
     /// The cluster is lost, and restored from a backup.
@@ -140,8 +144,11 @@ fn options() -> impl Strategy<Value = QueueOptions> {
 }
 
 fn post() -> impl Strategy<Value = Post> {
-    (kind(), 0..TOPICS, qos(), seldom(), seldom(), seldom()).prop_map(
-        |(kind, topic, qos, is_large, expires, by_link)| Post { kind, topic, qos, is_large, expires, by_link },
+    (kind(), 0..TOPICS, qos(), seldom(), seldom(), seldom(), any::<bool>()).prop_map(
+        |(kind, topic, qos, is_large, expires, by_link, is_retained)| {
+            let is_retained = is_retained && kind == Kind::Sessions;
+            Post { kind, topic, qos, is_large, expires, by_link, is_retained }
+        },
     )
 }
 
@@ -167,6 +174,7 @@ fn step_of_operator() -> impl Strategy<Value = Step> {
         Just(Step::LoosenQueues),
         select(&[BrokerFill::Room, BrokerFill::Full, BrokerFill::Overfull][..]).prop_map(Step::FillBroker),
         Just(Step::LowerAge),
+        select(&[-900, 0, 86_400][..]).prop_map(Step::SetClock),
         Just(Step::FailOver),
         Just(Step::Restore),
     ]
