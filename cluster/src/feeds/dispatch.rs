@@ -13,7 +13,7 @@ use rookery_shard::dispatch::MemberKey;
 use rookery_shard::worker_api::FeedEvent;
 use rookery_shard::{ClaimKey, Command};
 use tokio::sync::Notify;
-use tokio::time::{Instant, Sleep, sleep, timeout_at};
+use tokio::time::{Sleep, sleep, timeout};
 
 use super::FeedsConfig;
 use super::replica::Replica;
@@ -67,9 +67,9 @@ pub(super) async fn run(config: Arc<FeedsConfig>, shard: GroupId) {
 
 /// A new leader waits until each node has reported the jobs of its consumers. Otherwise it would dispatch those jobs again.
 async fn await_nodes(config: &FeedsConfig, replica: &Replica, woken: &Notify) {
-    let (deadline, mut is_late) = (Instant::now() + NODES_WITHIN, false);
-    while !replica.source.knows_consumers(|| config.meta.live(), is_late) {
-        is_late = timeout_at(deadline, woken.notified()).await.is_err() || Instant::now() >= deadline;
+    let deadline = config.clock.now() + NODES_WITHIN;
+    while !replica.source.knows_consumers(|| config.meta.live(), config.clock.now() >= deadline) {
+        _ = timeout(deadline.since(config.clock.now()), woken.notified()).await;
     }
 }
 

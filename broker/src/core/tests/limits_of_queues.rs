@@ -11,7 +11,7 @@ use super::jobs::jobs_queue;
 use super::sessions::{in_shard, publish, resume, subscriber};
 use super::*;
 use crate::mqtt::codec::QoS::AtLeastOnce;
-use crate::mqtt::session::LINK;
+use crate::mqtt::session::internal::{LINK, VIA};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -89,7 +89,7 @@ fn a_link_stops_waiting_for_a_subscriber_that_has_left_or_stalled() {
 
 /// A message as a link sends it.
 pub(super) fn over_link(mut message: Publish) -> Packet {
-    message.properties.user_properties.push(("rookery-via".into(), "elsewhere".into()));
+    message.properties.user_properties.push((VIA.into(), "elsewhere".into()));
     Packet::Publish(Box::new(message))
 }
 
@@ -181,7 +181,7 @@ fn a_push_subscription_keeps_its_dead_letters_while_their_consumer_has_a_full_qu
             jti: None,
             packet: packet.clone().freeze(),
         };
-        let mut effects = w.run(Input::Publish { ticket: 1, publish: publish.into() });
+        let mut effects = w.run(Input::Publish { ticket: 1, publish });
         effects.extend(w.pass(SECOND));
         effects.contains(&Effect::Published { ticket: 1, reason: ReasonCode::SUCCESS })
     };

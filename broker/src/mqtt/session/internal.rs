@@ -8,10 +8,13 @@
 //! | [`CLAIM`] | the worker, in CONNACK | a hub's task | is never read |
 //! | [`LINK`] | any client, in CONNECT | its worker | affects only that client |
 //! | [`VIA`], [`VIA_OF`] | links | everybody, since they must pass other brokers | does not fit its message |
+//! | [`SUBSCRIPTION`] | push subscriptions, in dead letters | everybody | is replaced in a dead letter |
+//!
+//! A message with [`VIA`] or [`SUBSCRIPTION`] gets some more room in the queue of a slow subscriber. A copy gains only that.
 
 use rookery_base::topics::{mix, name_hash};
 
-use crate::mqtt::codec::Publish;
+use crate::mqtt::codec::{Forwardable, Publish};
 
 /// Has the client ID of a message's publisher. See [`stamp`](super::stamp).
 pub const STAMP: &str = "rookery-stamp";
@@ -27,6 +30,8 @@ pub const LINK: &str = "rookery-link";
 pub const VIA: &str = "rookery-via";
 /// Says to which message the [`VIA`] properties belong: their number, and hashes of the topic and of the payload.
 pub const VIA_OF: &str = "rookery-via-of";
+/// Names the push subscription that has given up on a message.
+pub const SUBSCRIPTION: &str = "rookery-subscription";
 
 /// Most links that one message may pass.
 const MAX_HOPS: usize = 8;
@@ -34,6 +39,17 @@ const MAX_HOPS: usize = 8;
 const UNNAMED: &str = "-";
 /// A longer payload is identified by this many bytes and its length.
 const HASHED_BYTES: usize = 4096;
+
+/// Whether these are the properties of a message that a link has brought, or of a push subscription's dead letter.
+#[cold]
+pub(super) fn are_of_moved_message(properties: Forwardable<'_>) -> bool {
+    const USER_PROPERTY: u8 = 0x26;
+    [VIA, SUBSCRIPTION].into_iter().any(|name| {
+        let head = [USER_PROPERTY, 0, name.len() as u8];
+        let is_name = |bytes: &[u8]| bytes.strip_prefix(&head) == Some(name.as_bytes());
+        properties.parts().iter().any(|part| part.windows(head.len() + name.len()).any(is_name))
+    })
+}
 
 /// Identifies a payload. All releases must compute the same value.
 pub fn payload_hash(payload: &[u8]) -> u64 {

@@ -9,7 +9,7 @@ use rookery_base::clock::Moment;
 use rookery_base::ids::WillName;
 pub use rookery_shard::Handshake;
 
-use super::{OutBuffer, SHARE_FROM, stamp};
+use super::{OutBuffer, SHARE_FROM, internal, stamp};
 use crate::mqtt::codec::{
     EncodeError, Forwardable, PacketId, PublishHead, PublishRef, QoS, Version, encode_publish, encode_publish_header,
 };
@@ -184,11 +184,8 @@ impl<'a> Message<'a> {
 
     /// Whether a link has brought it, or it is the dead letter of a push subscription. Their user properties show that at
     /// every node.
-    #[cold]
     pub fn is_moved(&self) -> bool {
-        let has =
-            |name: &[u8]| self.properties.parts().iter().any(|part| part.windows(name.len()).any(|it| it == name));
-        has(b"\x26\x00\x0brookery-via") || has(b"\x26\x00\x14rookery-subscription")
+        internal::are_of_moved_message(self.properties)
     }
 
     /// A message that the node makes itself.

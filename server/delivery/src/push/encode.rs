@@ -5,13 +5,13 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::{Bytes, BytesMut};
 use rookery_base::clock::{Moment, UnixMillis};
 use rookery_broker::mqtt::codec::{MessageProperties, Packet, PacketId, Publish, QoS, Version, encode};
-use rookery_broker::mqtt::session::stamp;
+use rookery_broker::mqtt::session::{internal, stamp};
 use serde::Serialize;
 
 use crate::hooks::batch::{Entry, array};
 
 /// The user properties that a dead letter gets: its former topic, the subscription's name, and the last error.
-const ADDED: [&str; 3] = ["rookery-topic", "rookery-subscription", "rookery-error"];
+const ADDED: [&str; 3] = ["rookery-topic", internal::SUBSCRIPTION, "rookery-error"];
 /// The user property of a dead letter whose payload did not fit: the size of that payload, bytes.
 const OMITTED: &str = "rookery-omitted-bytes";
 /// What a user property counts for besides its texts: its bytes in JSON, and some of its memory.
