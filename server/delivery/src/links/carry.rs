@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use rookery_base::limits::MAX_PACKET_BYTES;
 use rookery_edge::client::{ClientError, Duplex, Frame};
 use rookery_metadata::Side;
-use tokio::time::{Instant, MissedTickBehavior, interval_at};
+use tokio::time::{MissedTickBehavior, interval};
 
 use super::dial::Opened;
 use super::splice::{End, History, Letter, Outputs, Receipt, Splice};
@@ -48,7 +48,9 @@ pub async fn carry(topics: &Topics, ends: [Opened; 2], history: &mut History, ow
     let mut connections = ends.map(|end| Duplex::new(end.connection));
     let splice = Splice::begin(topics, terms, history, &mut outputs(&mut connections));
     let mut pair = Pair { splice, connections, storing: None };
-    let mut ticks = interval_at(Instant::now() + TICK, TICK);
+    let mut ticks = interval(TICK);
+    // Otherwise the first tick would come at once.
+    ticks.reset();
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let end = poll_fn(|cx| {
         let mut result = Ok(());

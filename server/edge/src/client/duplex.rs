@@ -127,7 +127,8 @@ mod tests {
             encode(&packet, Version::V311, &mut bytes).unwrap();
         }
         let (near, mut far) = tokio::io::duplex(1000);
-        tokio::spawn(async move { tokio::io::AsyncWriteExt::write_all(&mut far, &bytes).await });
+        let mut server = tokio::task::JoinSet::new();
+        server.spawn(async move { tokio::io::AsyncWriteExt::write_all(&mut far, &bytes).await });
         let mut connection = Connection::new(Box::pin(near), Version::V311, Duration::ZERO);
         connection.max_packet = 2 * HEAD_BYTES;
         let mut duplex = Duplex::new(connection);
