@@ -6,7 +6,8 @@ use super::grammar::matches;
 /// In an ACL, this allows all topics that begin with `$`, except the server's own.
 pub const DOLLAR_TOPICS: &str = "$#";
 /// The first levels of the server's own topics. Shards evaluate `$#`, so a change of this list needs a new level.
-const RESERVED: [&str; 8] = ["$SYS", "$share", "$events", "$dropped", "$queue", "$replay", "$ingest", "$webpubsub"];
+const RESERVED: [&str; 9] =
+    ["$SYS", "$share", "$events", "$dropped", "$queue", "$replay", "$ingest", "$webpubsub", "$link"];
 
 /// Whether [`DOLLAR_TOPICS`] covers this topic name or filter.
 pub(super) fn is_dollar_topic(text: &str) -> bool {

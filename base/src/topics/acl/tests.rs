@@ -111,9 +111,10 @@ fn one_filter_allows_the_dollar_topics_of_applications() {
     let all = vec![DOLLAR_TOPICS.to_owned()];
     let rules = TopicRules { publish: all.clone(), subscribe: all.clone(), deny: vec!["$aws/secret".into()] };
     let acl = rules.acl(&Variables::of("c"));
-    let topics = ["$aws/things", "$", "$aws/secret", "plain", "$SYS/broker/uptime", "$dropped/a", "$queue/jobs"];
+    let topics =
+        ["$aws/things", "$", "$aws/secret", "plain", "$SYS/broker/uptime", "$dropped/a", "$queue/jobs", "$link/1"];
     for may in [Acl::may_publish, Acl::may_receive, may_subscribe] {
-        assert_eq!(topics.map(|topic| may(&acl, topic)), [true, true, false, false, false, false, false]);
+        assert_eq!(topics.map(|topic| may(&acl, topic)), [true, true, false, false, false, false, false, false]);
     }
     assert!(may_subscribe(&acl, "$share/g/$iot/#") && !may_subscribe(&acl, "#"));
     assert!(rules.check().is_ok() && rules.check_within(RuleBounds::FIRST).is_err());
