@@ -24,7 +24,7 @@ const MAX_OF_BROKER: usize = 16;
 /// A link buffers a few packets for each of its two connections, so this also bounds a node's memory.
 const SHARED: SharedLimit = SharedLimit { what: "links", account: 64, cluster: 256 };
 /// Most rules of a link. A message may be matched against all of them.
-const MAX_RULES: usize = 128;
+pub const MAX_LINK_RULES: usize = 128;
 /// Maximum size of a link's texts, in bytes. With its former filters, the link fits into one command of a restore.
 const MAX_BYTES: usize = 40 << 10;
 /// Maximum size of a link's former filters, in bytes. The oldest ones are forgotten.
@@ -388,8 +388,8 @@ fn check_rules(state: &State, link: &Link, broker: &Broker) -> Result<(), Refuse
     if state.level < Level::LINK_RULES {
         return link.first_rule.check_as_0_2_0(&broker.settings.limits);
     }
-    if link.rules().count() > MAX_RULES {
-        return Err(Refused::limit(format!("a link has at most {MAX_RULES} rules")));
+    if link.rules().count() > MAX_LINK_RULES {
+        return Err(Refused::limit(format!("a link has at most {MAX_LINK_RULES} rules")));
     }
     link.rules().try_for_each(|rule| rule.check(&broker.settings.limits))
 }

@@ -99,7 +99,11 @@ impl LinkRule {
         self.source_filter(from).is_some_and(|filter| matches(&filter, topic))
     }
 
-    pub(super) fn check(&self, limits: &BrokerLimits) -> Result<(), Refused> {
+    /// Checks the rule for a link of a broker with these limits.
+    ///
+    /// # Errors
+    /// A filter or a prefix is invalid, or the rule would publish to a reserved topic.
+    pub fn check(&self, limits: &BrokerLimits) -> Result<(), Refused> {
         for side in Side::BOTH {
             let (prefix, filter) = (self.prefix(side), self.filter_at(side));
             if prefix.len() > MAX_PREFIX_BYTES || prefix.contains(['+', '#']) {
