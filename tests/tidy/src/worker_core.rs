@@ -17,6 +17,7 @@ const HANDLERS: &[&str] = &[
     "watch",
     "consume",
     "feed",
+    "slow_subscribers",
     "deliver",
     "credit",
     "retain",
