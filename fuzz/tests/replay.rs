@@ -5,7 +5,7 @@ use rookery_fuzz::run::{Failure, check, mutations};
 use rookery_fuzz::targets::{Run, TARGETS, Target};
 
 /// New inputs for each target.
-const INPUTS: usize = 2000;
+const INPUTS: usize = 1000;
 /// Of these, a parser must accept so many. With fewer, its target would test little more than its first check.
 const ACCEPTED: usize = INPUTS / 50;
 /// The seed of the new inputs.

@@ -40,7 +40,7 @@ impl Scene {
 }
 
 #[test]
-#[ignore = "cluster: a further scenario"]
+#[ignore = "long: a slow scenario"]
 fn five_nodes_bear_two_failures_at_once_and_can_remove_both() {
     scene_of(
         |shape| (shape.nodes, shape.workers) = (5, 1),
@@ -100,7 +100,7 @@ fn six_nodes_with_five_replicas_lose_three_in_turn() {
 }
 
 #[test]
-#[ignore = "cluster: a further scenario"]
+#[ignore = "long: a slow scenario"]
 fn nothing_moves_while_a_region_is_cut_off() {
     scene_of(
         |shape| (shape.nodes, shape.workers, shape.distance) = (6, 1, ms(2)),

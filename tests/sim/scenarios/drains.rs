@@ -27,7 +27,7 @@ impl Scene {
 }
 
 #[test]
-#[ignore = "cluster: a further scenario"]
+#[ignore = "long: a slow scenario"]
 fn a_drained_node_sends_its_clients_away_at_its_rate_and_nobody_else_waits() {
     scene(|s| {
         let clients: Vec<&str> = CLIENTS.split(' ').skip(1).collect();

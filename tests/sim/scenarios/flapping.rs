@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-#[ignore = "cluster: a further scenario"]
+#[ignore = "long: a slow scenario"]
 fn a_flapping_leader_is_quarantined_and_returns_when_its_links_are_steady() {
     scene(|s| {
         let subscriber = s.up("ann", A);

@@ -66,7 +66,7 @@ impl Scene {
 }
 
 #[test]
-#[ignore = "cluster: a further scenario"]
+#[ignore = "long: a slow scenario"]
 fn clients_at_home_wait_for_no_other_region_and_others_reach_the_home() {
     scene_at(Home::StopsCutOff, |s| {
         let far = s.subscribes(s.kept("cid", FAR), "t", ExactlyOnce);
@@ -122,7 +122,7 @@ fn a_far_client_that_reads_nothing_delays_no_other_and_a_drain_sends_far_clients
 }
 
 #[test]
-#[ignore = "cluster: a further scenario"]
+#[ignore = "long: a slow scenario"]
 fn a_home_that_is_cut_off_serves_and_disconnects_nobody() {
     scene_at(Home::ServesCutOff, |s| {
         let [near, far] = [("bob", 4), ("cid", FAR)].map(|(id, node)| s.subscribes(s.kept(id, node), "t", ExactlyOnce));
@@ -155,7 +155,7 @@ fn a_home_that_is_cut_off_serves_and_disconnects_nobody() {
 }
 
 #[test]
-#[ignore = "cluster: a further scenario"]
+#[ignore = "long: a slow scenario"]
 fn a_revocation_is_not_acknowledged_during_a_cut_and_takes_effect_after_it() {
     scene_at(Home::ServesCutOff, |s| {
         let revoke = async |world: crate::world::World| world.revoke(FAR, "ann".to_owned()).await;
@@ -233,7 +233,7 @@ fn a_broker_that_survives_its_region_commits_in_one_round_trip_and_outlives_it()
 }
 
 #[test]
-#[ignore = "cluster: a further scenario"]
+#[ignore = "long: a slow scenario"]
 fn a_home_follows_its_nodes_and_ends_without_brokers() {
     scene_of(
         |shape| shape.home = Some(Home::StopsCutOff),
