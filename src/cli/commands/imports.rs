@@ -33,8 +33,8 @@ use crate::cli::output::{self, Output};
 pub enum ImportCommand {
     /// Import the users, ACLs, limits and bridges of a mosquitto into a broker. The command can be repeated.
     Mosquitto {
-        /// Its mosquitto.conf. The files that it names must be beside it, unless it is the one that is installed on this
-        /// machine.
+        /// The mosquitto.conf to import. If it is a copy, put its password, ACL and other files in the same
+        /// directory.
         file: PathBuf,
         #[command(flatten)]
         of: Of,

@@ -112,7 +112,7 @@ pub enum LinkCommand {
     List {
         #[command(flatten)]
         of: Of,
-        /// List the bridges that other brokers of this cluster have to this one.
+        /// List incoming bridges, which other brokers in this cluster own.
         #[arg(long)]
         incoming: bool,
         #[command(flatten)]

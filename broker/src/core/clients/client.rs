@@ -299,7 +299,7 @@ impl Client {
         }
     }
 
-    /// Whether it is a link or a push subscription. These keep their copy of what they publish, so they can wait for room.
+    /// Whether it is a link or a push subscription. A message stays in their own queue until it is accepted, so they can wait.
     pub fn moves_messages(&self) -> bool {
         self.session.is_link() || self.admitted.principal == Principal::Push
     }

@@ -1,4 +1,4 @@
-//! The rules of a link: which messages it carries, and what they are called at the other broker.
+//! The rules of a link: which messages it forwards, and how it maps their topics.
 
 use std::fmt;
 

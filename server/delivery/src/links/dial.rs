@@ -30,7 +30,7 @@ pub const WINDOW: u16 = 16_384;
 const WINDOW_311: u16 = 20;
 /// Seconds. A server may count only whole packets, and a large one takes minutes on a slow line. The link pings more often.
 const KEEP_ALIVE: u16 = 300;
-/// Most subscriptions of a link in this cluster: enough for its rules, and for those that they replace.
+/// Maximum number of a link's subscriptions in this cluster. During an update, it has those of the old and the new rules.
 const MAX_SUBSCRIPTIONS: usize = 256;
 
 /// Connects links.

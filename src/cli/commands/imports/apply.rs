@@ -22,7 +22,7 @@ use crate::cli::commands::users::import;
 use crate::cli::connect::{Api, call, request_id};
 use crate::cli::pages::{Paging, read_pages};
 
-/// Rules come before those whom they limit, so that nobody has too many topics meanwhile.
+/// Sets the ACLs before it admits users, so that no client has extra permissions during the import.
 pub fn carry_out(api: &Api, of: &Of, plan: &Plan, other_users: Option<OtherUsers>) -> Result<(), Failure> {
     settle_other_users(api, of, plan, other_users)?;
     set_limits(api, of, plan)?;
