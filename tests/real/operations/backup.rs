@@ -215,6 +215,12 @@ async fn a_backup_has_the_messages_that_links_move_meanwhile_and_ends_if_it_lose
     }
     assert!(have_moved && missing.is_empty(), "{missing:?}");
 
+    let first = part(&cluster, Bytes::new()).await.expect("is made");
+    let pinned = part(&cluster, first.next).await.expect("is made");
+    links("delete up-N").await;
+    let failure = part(&cluster, pinned.next).await.expect_err("would lack what the links have moved");
+    assert!(failure.message().contains("a bridge was deleted"), "{failure:?}");
+
     let before_pins = part(&cluster, Bytes::new()).await.expect("is made").next;
     let mut after = part(&cluster, before_pins).await.expect("is made").next;
     cluster.kill(1).await.expect("dies");

@@ -85,7 +85,11 @@ impl Backups {
             match serde_json::from_slice(&asked.after).map_err(foreign)? {
                 Stage::Pinned(mut pins, stage) => {
                     self.update_pins(&state, &mut pins, &stage).await?;
+                    let reads_owners = matches!(*stage, Stage::Metadata(_) | Stage::Shard(..));
                     let (items, next) = self.read(&state, &to, feeds, Some(&pins), *stage).await?;
+                    if reads_owners {
+                        pins.check_links(&self.metadata.view())?;
+                    }
                     let next = next.or_else(|| (!pins.is_empty()).then_some(Stage::Release));
                     (items, next.map(|next| Stage::Pinned(pins, Box::new(next))))
                 }

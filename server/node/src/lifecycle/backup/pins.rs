@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use futures_util::future::join_all;
 use rookery_admin::api::BackupFailure::{self, Interrupted, Unavailable};
 use rookery_base::clock::UnixMillis;
-use rookery_base::ids::{GroupId, NodeId};
+use rookery_base::ids::{BrokerId, GroupId, LinkId, NodeId};
 use rookery_cluster::feeds::{PinError, PinId, PinStep};
 use rookery_metadata::State;
 use rookery_query::Query;
@@ -25,6 +25,8 @@ pub(super) struct Pins {
     /// The node that has the pin of each shard.
     holders: BTreeMap<GroupId, NodeId>,
     renewed: UnixMillis,
+    /// The links when the pins were opened. A pinned message may have left the queue of one since.
+    links: Vec<(BrokerId, LinkId)>,
 }
 
 impl Pins {
@@ -35,6 +37,14 @@ impl Pins {
 
     pub(super) fn is_empty(&self) -> bool {
         self.holders.is_empty()
+    }
+
+    /// A link's queue is not restored without the link, so a message that it has moved meanwhile would be missing.
+    pub(super) fn check_links(&self, state: &State) -> Result<(), BackupFailure> {
+        if self.links.iter().all(|(broker, id)| state.link(*broker, *id).is_some()) {
+            return Ok(());
+        }
+        Err(Interrupted("a bridge was deleted during this backup: begin a new backup".to_owned()))
     }
 }
 
@@ -47,7 +57,8 @@ impl Backups {
         let open = async |shard| Ok((shard, self.open_pin(state, PinId { shard, backup }).await?));
         let opened: Vec<Result<_, BackupFailure>> = join_all(Vec::from_iter(shards(state)).into_iter().map(open)).await;
         let holders = opened.iter().flatten().copied().collect();
-        let pins = Pins { backup, holders, renewed: self.clock.wall() };
+        let links = state.links().map(|link| (link.broker, link.id)).collect();
+        let pins = Pins { backup, holders, renewed: self.clock.wall(), links };
         let failure = match opened.into_iter().find_map(Result::err) {
             None => self.change_all(state, &pins, PinStep::Close).await.pop(),
             failure => failure,
@@ -79,7 +90,7 @@ impl Backups {
         let (copied, needed) = std::mem::take(&mut pins.holders).into_iter().partition(|(shard, _)| is_copied(shard));
         pins.holders = needed;
         // A pin that is not released ends by itself.
-        self.change_all(state, &Pins { holders: copied, ..*pins }, PinStep::Release).await;
+        self.change_all(state, &Pins { holders: copied, links: Vec::new(), ..*pins }, PinStep::Release).await;
         // The last renewal may have been timed by another node's clock, which may be ahead.
         let now = self.clock.wall();
         if now.0.abs_diff(pins.renewed.0) < RENEW_MILLIS {
