@@ -122,7 +122,7 @@ pub const CLAIM_TIMEOUT_IN_STORM: Duration = Duration::from_secs(60);
 pub const SUBACK_BARRIER: Duration = Duration::from_secs(8);
 /// How long a publish may wait for a node or shard that accepts nothing. Then R9 applies.
 pub const PUBLISH_TIMEOUT: Duration = Duration::from_secs(8);
-/// How long links wait for a full queue from which no message leaves.
+/// How long links wait for a full queue from which hardly any message leaves.
 pub const STALLED_AFTER: Duration = Duration::from_secs(30);
 /// How long a program without a connection waits for its publish: longer than the hook and the other nodes may take.
 pub const PROGRAM_PUBLISH_TIMEOUT: Duration = PUBLISH_TIMEOUT.saturating_mul(3);

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
 use rookery_base::ids::{BrokerId, IngestId, WorkerId};
+use rookery_shard::ClaimKey;
 use rookery_shard::worker_api::{ClientKey, ClientsAsked, ClientsFound, ClusterEvent, InterestChange, Run, WorkerPort};
 use rookery_storage::retained::Page;
 use tokio::io::DuplexStream;
@@ -101,6 +102,8 @@ pub enum Mail {
     Redirect { most: usize, answer: Box<dyn FnOnce(usize) + Send> },
     /// See [`super::core::Input::EndRedirect`].
     EndRedirect,
+    /// Calls back with [`super::core::Core::slow_subscribers`].
+    SlowSubscribers { most: usize, answer: Box<dyn FnOnce(Vec<ClaimKey>) + Send> },
     /// Calls back once all earlier messages are handled.
     Sync(Box<dyn FnOnce() + Send>),
     /// Ends every connection with `reason`, and then the thread.

@@ -65,9 +65,9 @@ impl Core {
                 Ok(Delivery::Written) => delivered += 1,
                 Ok(Delivery::Queued) => {
                     delivered += 1;
-                    let is_behind = self.clients.served(receiver.conn).is_some_and(|it| it.session().is_behind());
-                    if is_behind && message.is_moved() {
-                        self.announce_slow(now, receiver.conn, message.topic);
+                    let session = self.clients.served(receiver.conn).map(|it| it.session());
+                    if session.is_some_and(|it| it.queued_messages() == 1 || it.is_behind()) && message.is_moved() {
+                        self.watch_subscriber(now, receiver.conn, message.topic);
                     }
                 }
                 Ok(Delivery::Dropped(why)) => {

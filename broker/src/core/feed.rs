@@ -10,7 +10,7 @@ use rookery_base::ids::{BrokerId, ClientId, GroupId, SessionName};
 use rookery_base::level::Level;
 use rookery_base::limits::PUBLISH_TIMEOUT;
 use rookery_shard::worker_api::{FeedOrder, Holder, QueueState, Reader, Refusals, Sharding, Stretch};
-use rookery_shard::{Addressed, Progress, Receivers};
+use rookery_shard::{Addressed, Progress, RETAIN_AS_PUBLISHED, Receivers};
 
 use super::clients::Client;
 use super::keys::RouteIndex;
@@ -236,7 +236,8 @@ impl Core {
         waiter: Waiter,
     ) -> u16 {
         for (route, (client, qos)) in to {
-            let to = Receivers::Session { client, options: u64::from(*qos), reason: Addressed::Private };
+            let options = u64::from(*qos) | if message.retain { RETAIN_AS_PUBLISHED } else { 0 };
+            let to = Receivers::Session { client, options, reason: Addressed::Private };
             self.routes.append(*route, broker, |body| body.put_queued(message, Marks::default(), to));
         }
         let routes = BTreeSet::from_iter(to.iter().map(|(route, _)| *route));

@@ -12,6 +12,7 @@ use std::borrow::Cow;
 use rookery_base::clock::Moment;
 use rookery_base::ids::WorkerId;
 use rookery_base::topics::{Candidate, Choice, Locality, Readiness, ShareStrategy, choose, mix, name_hash};
+use rookery_shard::will_key;
 use rookery_shard::worker_api::Holder;
 
 use super::dropped::Missed;
@@ -74,9 +75,13 @@ impl Chosen {
         self.assigned.iter().map(|assigned| assigned.group)
     }
 
-    /// See `sessions::Matching::share_key`.
-    pub fn share_key(&self) -> u32 {
-        if self.selection.choice.key == 0 { 0 } else { self.selection.choice.key as u32 | 1 }
+    /// See [`rookery_shard::Matching::share_key`]. `has_will_keys`: whether all shards know those.
+    pub fn share_key(&self, has_will_keys: bool) -> u32 {
+        match self.selection.choice.key {
+            0 if has_will_keys => self.selection.will_key,
+            0 => 0,
+            key => key as u32 | 1,
+        }
     }
 
     /// Whether all chosen members are clients of this worker.
@@ -120,6 +125,8 @@ impl Assigned {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Selection {
     choice: Choice,
+    /// Set for a birth message, and for a will that one may follow. Otherwise 0.
+    will_key: u32,
     /// Where members may be.
     scope: Locality,
     /// How often the message was forwarded because members had left.
@@ -141,7 +148,15 @@ impl Selection {
             ShareStrategy::Local | ShareStrategy::RoundRobin => (strategy, 0),
         };
         let choice = Choice { strategy, key };
-        Self { choice, scope: Locality::Cluster, hops: 0, qos: message.qos, bytes: message.size(), except: None }
+        Self {
+            choice,
+            will_key: 0,
+            scope: Locality::Cluster,
+            hops: 0,
+            qos: message.qos,
+            bytes: message.size(),
+            except: None,
+        }
     }
 
     /// For a message that is published for `client` on this worker.
@@ -153,13 +168,31 @@ impl Selection {
             ShareStrategy::Local | ShareStrategy::RoundRobin => 0,
         };
         let choice = Choice { strategy, key };
-        Self { choice, scope: Locality::Cluster, hops: 0, qos: message.path_qos(), bytes: message.size(), except: None }
+        let is_will = message.will.is_some_and(|will| will.name.event().is_none()) && message.qos != QoS::AtMostOnce;
+        let will_key = if is_will || message.is_birth() { will_key(client) } else { 0 };
+        Self {
+            choice,
+            will_key,
+            scope: Locality::Cluster,
+            hops: 0,
+            qos: message.path_qos(),
+            bytes: message.size(),
+            except: None,
+        }
     }
 
     /// For a message that was on its way to `gone`, whose incarnation is over.
     pub fn without(gone: RouteIndex, directions: &Directions<'_>, message: &Message<'_>) -> Self {
         let Directions { choice, hops, .. } = *directions;
-        Self { choice, scope: Locality::Cluster, hops, qos: message.qos, bytes: message.size(), except: Some(gone) }
+        Self {
+            choice,
+            will_key: 0,
+            scope: Locality::Cluster,
+            hops,
+            qos: message.qos,
+            bytes: message.size(),
+            except: Some(gone),
+        }
     }
 }
 
@@ -354,7 +387,15 @@ impl Core {
             Via::Node { .. } => Locality::Node,
         };
         let (qos, bytes) = (message.path_qos(), message.size());
-        let selection = Selection { choice: directions.choice, scope, hops: directions.hops, qos, bytes, except: None };
+        let selection = Selection {
+            choice: directions.choice,
+            will_key: 0,
+            scope,
+            hops: directions.hops,
+            qos,
+            bytes,
+            except: None,
+        };
         for filter in directions.filters() {
             if self.chooses_for(via, filter) {
                 self.give_to_group(now, tenant, filter, selection, message);

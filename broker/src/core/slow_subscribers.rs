@@ -10,9 +10,9 @@ use std::sync::Arc;
 
 use rookery_base::clock::Moment;
 use rookery_base::ids::{BrokerId, GroupId};
-use rookery_base::limits::STALLED_AFTER;
 use rookery_base::topics::{FilterWithExceptions, matches, validate_filter};
 use rookery_shard::worker_api::{Holder, Need};
+use rookery_shard::{ClaimKey, Reading};
 
 use super::{ConnKey, Core, Effect};
 use crate::mqtt::codec::PacketId;
@@ -24,6 +24,7 @@ const OWN: Holder = Holder::SlowQueues(GroupId::METADATA);
 
 #[derive(Debug, Default)]
 pub(super) struct SlowSubscribers {
+    /// The subscribers that have had a message of a link in their queue since it was last empty.
     by_conn: BTreeMap<ConnKey, SlowSubscriber>,
     /// The number of subscribers for which each filter is announced.
     announced: BTreeMap<(BrokerId, Arc<str>), usize>,
@@ -35,10 +36,11 @@ pub(super) struct SlowSubscribers {
 struct SlowSubscriber {
     broker: BrokerId,
     filters: Vec<Arc<str>>,
-    /// The identifier of its next delivery, and since when it has had that.
+    /// The identifier of its next delivery, and about how many deliveries came before that.
     next_id: PacketId,
-    since: Moment,
-    /// Whether it has taken no message for [`STALLED_AFTER`]. Links do not wait for it until it takes one.
+    taken: u64,
+    reading: Reading,
+    /// Links do not wait for a subscriber that has stalled.
     is_stalled: bool,
 }
 
@@ -53,14 +55,17 @@ impl SlowSubscribers {
 }
 
 impl Core {
-    /// A message of a link or a push subscription on `topic` was queued for the client, whose queue is at least half full.
+    /// A message of a link or a push subscription on `topic` was queued for the client. The client is watched from its first
+    /// queued message on, so one that hangs has usually stalled before a link would wait for it.
     #[cold]
-    pub(super) fn announce_slow(&mut self, now: Moment, key: ConnKey, topic: &str) {
+    pub(super) fn watch_subscriber(&mut self, now: Moment, key: ConnKey, topic: &str) {
         let Some(client) = self.clients.served(key).filter(|_| self.feeds.paces_links()) else { return };
         let (broker, next_id) = (client.broker(), client.session().next_packet_id());
-        let new = || SlowSubscriber { broker, filters: Vec::new(), next_id, since: now, is_stalled: false };
+        let reading = Reading::new(now, 0);
+        let new = || SlowSubscriber { broker, filters: Vec::new(), next_id, taken: 0, reading, is_stalled: false };
         let slow = self.slow_subscribers.by_conn.entry(key).or_insert_with(new);
-        if slow.is_stalled || slow.filters.len() >= FILTERS || slow.filters.iter().any(|it| matches(it, topic)) {
+        let is_awaited = client.session().is_behind() && !slow.is_stalled;
+        if !is_awaited || slow.filters.len() >= FILTERS || slow.filters.iter().any(|it| matches(it, topic)) {
             return;
         }
         let mut filters = client.filters().filter_map(|filter| Some(validate_filter(filter).ok()?.filter));
@@ -80,19 +85,25 @@ impl Core {
     pub(super) fn tick_slow_subscribers(&mut self, now: Moment) {
         for (key, mut slow) in mem::take(&mut self.slow_subscribers.by_conn) {
             let session = self.clients.served(key).map(|client| client.session());
-            let Some(next_id) = session.filter(|it| it.is_behind()).map(|it| it.next_packet_id()) else {
+            let Some(session) = session.filter(|it| it.queued_messages() > 0) else {
                 self.withdraw_slow(slow.broker, slow.filters);
                 continue;
             };
-            if mem::replace(&mut slow.next_id, next_id) != next_id {
-                slow.since = now;
-            }
-            slow.is_stalled = now.since(slow.since) >= STALLED_AFTER;
-            if slow.is_stalled {
+            let last_id = mem::replace(&mut slow.next_id, session.next_packet_id());
+            slow.taken += u64::from(slow.next_id.get().wrapping_sub(last_id.get()));
+            slow.is_stalled = slow.reading.update(now, slow.taken);
+            if slow.is_stalled || !session.is_behind() {
                 self.withdraw_slow(slow.broker, mem::take(&mut slow.filters));
             }
             self.slow_subscribers.by_conn.insert(key, slow);
         }
+    }
+
+    /// At most `most` of the subscribers for which links wait.
+    pub fn slow_subscribers(&self, most: usize) -> Vec<ClaimKey> {
+        let awaited = self.slow_subscribers.by_conn.iter().filter(|(_, slow)| !slow.filters.is_empty());
+        let clients = awaited.filter_map(|(key, _)| self.clients.served(*key));
+        clients.map(|client| ClaimKey { broker: client.broker(), client: client.id().clone() }).take(most).collect()
     }
 
     fn withdraw_slow(&mut self, broker: BrokerId, filters: Vec<Arc<str>>) {

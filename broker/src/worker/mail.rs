@@ -89,6 +89,7 @@ impl Turns {
                 answer(shared.core.borrow().claimants());
             }
             Mail::EndRedirect => shared.step(Input::EndRedirect),
+            Mail::SlowSubscribers { most, answer } => answer(shared.core.borrow().slow_subscribers(most)),
             Mail::Sync(done) => done(),
             Mail::Stop { reason } => self.stop = Some(reason),
         }

@@ -163,7 +163,7 @@ pub enum Command {
     Move(QueueId, Vec<StoredMessage>),
     /// The limits of a broker that also apply to what already waits.
     Terms(BrokerId, BrokerTerms),
-    /// The client of a full queue has taken nothing since so many messages had left it. Links stop waiting for it.
+    /// The client of a full queue had stalled when so many messages had left it. Links stop waiting for it.
     Stalled(QueueId, u64),
     /// Removes messages for an administrator.
     Remove(Box<Removal>),

@@ -42,7 +42,8 @@ pub use notes::{
 pub use numbered::{Numbered, Proposal};
 pub use outbox::{Outbox, QueueFull, Round, Sending, Ticket};
 pub use queues::append::{
-    Addressed, Append, AppendHead, AppendRun, Handshake, Item, Matching, Once, Publish, Receivers,
+    Addressed, Append, AppendHead, AppendRun, Handshake, Item, Matching, Once, Publish, Receivers, is_will_key,
+    will_key,
 };
 pub use queues::attempts::{Attempts, Failure};
 pub use queues::extras::Drops;
@@ -50,7 +51,8 @@ pub use queues::filters::{Demand, FilterChange, QueuedFilters};
 pub use queues::partitions::{NamedPartition, PartitionOptions, PartitionTerms, SavedPartition};
 pub use queues::queue::{Progress, Queue, SEND_WINDOW, SERVED_SLACK, Stop};
 pub use queues::queue_limits::{BrokerFill, QueueLimits, QueueSize, WhenFull};
-pub use queues::queued::{Delivery, Queued, QueuedMessage, UNREAD};
+pub use queues::queued::{Delivery, Queued, QueuedMessage, RETAIN_AS_PUBLISHED, UNREAD};
+pub use queues::reading::{LEAST_READ, Reading};
 pub use queues::remove::{Backlog, Removal, Removed};
 pub use queues::shared::{ATTEMPTED_JOBS, Assignment, FailedJobs, Settlement, SharedQueue};
 pub use queues::terms::BrokerTerms;

@@ -12,6 +12,7 @@ pub(crate) mod partitions;
 pub(crate) mod queue;
 pub(crate) mod queue_limits;
 pub(crate) mod queued;
+pub(crate) mod reading;
 pub(crate) mod refusing;
 pub(crate) mod remove;
 pub(crate) mod shared;

@@ -6,7 +6,7 @@ use rookery_base::blocking::spawn_blocking;
 use rookery_base::clock::UnixMillis;
 use rookery_base::ids::{BrokerId, ClientId, Epoch, GroupId, QueueId};
 use rookery_shard::{
-    Backlog, ClaimKey, Command, Drops, Outcome, QueueSize, QueuedMessage, Removal, Removed, StoredMessage,
+    Backlog, ClaimKey, Command, Drops, Outcome, QueueSize, QueuedMessage, Removal, Removed, ShardState, StoredMessage,
 };
 use rookery_storage::messages::{Amount, Key, Message, Positions};
 use rookery_storage::retained::Lag;
@@ -191,6 +191,15 @@ impl Feeds {
             });
         }
         drops
+    }
+
+    /// The owners of at most `most` full queues for which links wait, in the shards that this node leads.
+    pub fn slow_subscribers(&self, most: usize) -> Vec<ClaimKey> {
+        let owners = |state: &ShardState| {
+            let queues = state.paced_queues().filter_map(|(id, _)| state.queue(id));
+            Vec::from_iter(queues.map(|queue| queue.owner().clone()).take(most))
+        };
+        self.led().flat_map(|(_, replica)| replica.read(owners)).take(most).collect()
     }
 }
 

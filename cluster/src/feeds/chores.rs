@@ -15,8 +15,7 @@ use rookery_base::clock::{Moment, UnixMillis};
 use rookery_base::consensus::BoxFuture;
 use rookery_base::ids::{BrokerId, GroupId, LogIndex, QueueId, SessionId, SessionName};
 use rookery_base::level::Level;
-use rookery_base::limits::STALLED_AFTER;
-use rookery_shard::{BrokerTerms, ClaimKey, Command, Lifetime, Trim};
+use rookery_shard::{BrokerTerms, ClaimKey, Command, Lifetime, Reading, Trim};
 use rookery_storage::messages::{Amount, Key, MessageStore};
 use tokio::time::sleep;
 
@@ -45,8 +44,8 @@ struct Memory {
     agreed: named::Agreed,
     /// The index of the metadata and the full brokers when the shard last had the right terms for all brokers.
     terms_as_of: Option<(LogIndex, BTreeSet<BrokerId>)>,
-    /// The queues for which links wait: how many messages had left each, and since when.
-    paced: BTreeMap<QueueId, (u64, Moment)>,
+    /// The queues for which links wait.
+    paced: BTreeMap<QueueId, Reading>,
 }
 
 enum Done {
@@ -191,9 +190,9 @@ async fn find_stalled(config: &FeedsConfig, shard: GroupId, replica: &Replica, m
     let (now, before) = (config.clock.now(), std::mem::take(&mut memory.paced));
     let mut stalled = Vec::new();
     for (queue, finished) in replica.read(|state| Vec::from_iter(state.paced_queues())) {
-        let since = before.get(&queue).filter(|(earlier, _)| *earlier == finished).map_or(now, |(_, since)| *since);
-        memory.paced.insert(queue, (finished, since));
-        stalled.extend((now.since(since) >= STALLED_AFTER).then_some(Command::Stalled(queue, finished)));
+        let mut reading = before.get(&queue).copied().unwrap_or(Reading::new(now, finished));
+        stalled.extend(reading.update(now, finished).then_some(Command::Stalled(queue, finished)));
+        memory.paced.insert(queue, reading);
     }
     for some in stalled.chunks(64) {
         join_all(some.iter().map(|command| config.propose(shard, command))).await;

@@ -2057,7 +2057,9 @@ pub struct RetryDeadLettersRequest {
     pub namespace: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
     pub broker: ::prost::alloc::string::String,
-    /// The name of the queue.
+    /// The backlog that has the dead letters, as for List.
+    #[prost(string, tag = "3")]
+    pub kind: ::prost::alloc::string::String,
     #[prost(string, tag = "4")]
     pub name: ::prost::alloc::string::String,
     /// Either 1 to 1,000 IDs, or the `end` of a reply to List for all dead letters before it.
@@ -2065,20 +2067,25 @@ pub struct RetryDeadLettersRequest {
     pub ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, tag = "6")]
     pub end: ::prost::alloc::string::String,
+    /// The `next` of the previous reply; empty in the first call.
+    #[prost(string, tag = "7")]
+    pub after: ::prost::alloc::string::String,
     #[prost(string, tag = "15")]
     pub request_id: ::prost::alloc::string::String,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RetryDeadLettersReply {
     /// How many dead letters this call has sent back.
     #[prost(uint64, tag = "1")]
     pub retried: u64,
-    /// How many of the selected ones are left. One call moves about 4 MiB for each partition: repeat it while it moves any.
+    /// How many selected messages it could not send back, and the reason for the first of them. They stay in the backlog.
     #[prost(uint64, tag = "2")]
-    pub remaining: u64,
-    /// Whether a partition had no room for the rest.
-    #[prost(bool, tag = "3")]
-    pub full: bool,
+    pub kept: u64,
+    #[prost(string, tag = "3")]
+    pub reason: ::prost::alloc::string::String,
+    /// One call moves a few MiB. Unless this is empty, repeat the call with it as `after`.
+    #[prost(string, tag = "4")]
+    pub next: ::prost::alloc::string::String,
 }
 /// Which messages a link carries, and which way.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2324,7 +2331,7 @@ pub struct ListLinksRequest {
     /// Most rows in the reply; 0: all.
     #[prost(uint32, tag = "4")]
     pub most: u32,
-    /// List the links that other brokers of this cluster have to this one, instead of its own.
+    /// If set, lists the links from other brokers of this cluster to this broker, instead of its own links.
     #[prost(bool, tag = "5")]
     pub incoming: bool,
 }
@@ -10821,7 +10828,7 @@ pub mod links_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Links: they carry the messages of their rules between a broker and another one, in this cluster or anywhere else.
+    /// Links (bridges) forward messages between a broker and any other MQTT broker, in this cluster or elsewhere.
     #[derive(Debug, Clone)]
     pub struct LinksClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -11117,7 +11124,7 @@ pub mod links_server {
             tonic::Status,
         >;
     }
-    /// Links: they carry the messages of their rules between a broker and another one, in this cluster or anywhere else.
+    /// Links (bridges) forward messages between a broker and any other MQTT broker, in this cluster or elsewhere.
     #[derive(Debug)]
     pub struct LinksServer<T> {
         inner: Arc<T>,

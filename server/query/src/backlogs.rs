@@ -8,6 +8,8 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use rookery_base::clock::UnixMillis;
 use rookery_base::ids::{GroupId, QueueId};
+use rookery_base::limits::PROGRAM_PUBLISH_TIMEOUT;
+use rookery_broker::mqtt::codec::{MessageProperties, Publish};
 use rookery_broker::mqtt::session::{Dequeued, stamp};
 use rookery_cluster::feeds::{BacklogEntry, BacklogHead, LastDrop, Retried};
 use rookery_shard::{Backlog, ClaimKey, Delivery, QueuedMessage, Removal, Removed};
@@ -99,6 +101,32 @@ impl RecentDrops {
     }
 }
 
+/// At most so many subscribers for which links wait, among the node's clients and in the shards that it leads.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct SlowSubscribers(pub usize);
+
+impl Numbered for SlowSubscribers {
+    const NUMBER: u8 = 25;
+    const DEADLINE: Duration = PROMPT;
+    type Response = Vec<ClaimKey>;
+}
+
+/// Gives dead letters back to the push subscription or link that has made them. The reply says for each one that it has
+/// arrived, or why not. Repeating it doubles them.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct SendBack {
+    /// The session of the push subscription or link.
+    pub session: ClaimKey,
+    /// The letters.
+    pub letters: Vec<SeenMessage>,
+}
+
+impl Numbered for SendBack {
+    const NUMBER: u8 = 26;
+    const DEADLINE: Duration = PROGRAM_PUBLISH_TIMEOUT.saturating_add(READING);
+    type Response = Vec<Result<(), String>>;
+}
+
 /// A position of a backlog that has a message.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct SeenEntry {
@@ -147,6 +175,12 @@ impl SeenEntry {
 }
 
 impl SeenMessage {
+    /// The message as a packet of QoS 0.
+    pub fn into_packet(self) -> Publish {
+        let properties = MessageProperties::from_forwardable(&self.properties).unwrap_or_default();
+        Publish { topic: self.topic, retain: self.retain, payload: self.payload, properties, ..Publish::default() }
+    }
+
     fn of(tag: u64, body: &Bytes, payload_bytes: usize) -> Option<Self> {
         let queued = QueuedMessage::decode(body)?;
         let message = Dequeued::of(&queued, None)?.message;

@@ -80,18 +80,16 @@ pub(crate) enum BacklogCommand {
         #[command(flatten)]
         confirmation: Confirmation,
     },
-    /// Send dead letters back to the end of their queue. Their deliveries count from 0 again.
+    /// Send the dead letters in a backlog back to their queue, push subscription or bridge.
     Retry {
-        /// The name of the queue.
-        name: String,
-        /// Up to 1,000 IDs that `backlog list dead-letters` shows.
+        #[command(flatten)]
+        which: Which,
+        /// Up to 1,000 IDs that `backlog list` shows.
         #[arg(value_name = "ID", required_unless_present = "all", conflicts_with = "all")]
         ids: Vec<String>,
-        /// Send back all dead letters that the queue has now.
+        /// Send back all dead letters that the backlog has now.
         #[arg(long)]
         all: bool,
-        #[command(flatten)]
-        of: AnyBroker,
     },
 }
 
@@ -116,9 +114,7 @@ pub(crate) fn run(api: &Api, command: BacklogCommand) -> Result<(), Failure> {
             Ok(())
         }
         BacklogCommand::Purge { which, confirmation } => purge(api, which.find(api)?, confirmation),
-        BacklogCommand::Retry { name, ids, all, of } => {
-            retry(api, Which { kind: Kind::DeadLetters, name, of }.find(api)?, ids, all)
-        }
+        BacklogCommand::Retry { which, ids, all } => retry(api, which.find(api)?, ids, all),
     }
 }
 
@@ -171,20 +167,23 @@ fn purge(api: &Api, backlog: ListBacklogRequest, confirmation: Confirmation) -> 
 
 fn retry(api: &Api, backlog: ListBacklogRequest, ids: Vec<String>, all: bool) -> Result<(), Failure> {
     let end = if all { call!(api, Backlogs.list(backlog))?.end } else { String::new() };
-    let ListBacklogRequest { namespace, broker, name, .. } = backlog;
-    let request = RetryDeadLettersRequest { namespace, broker, name, ids, end, request_id: request_id() };
-    let mut retried = 0;
+    let ListBacklogRequest { namespace, broker, kind, name, after, .. } = backlog;
+    let mut request =
+        RetryDeadLettersRequest { namespace, broker, kind, name, ids, end, after, request_id: request_id() };
+    let (mut retried, mut kept, mut reason) = (0, 0, None);
     // A queue that never had a maximum of deliveries has no end of dead letters.
     let mut has_more = !request.ids.is_empty() || !request.end.is_empty();
     while has_more {
         let reply = call!(api, Backlogs.retry(request))?;
         retried += reply.retried;
-        has_more = reply.remaining > 0;
-        if has_more && reply.retried == 0 {
-            let why = if reply.full { "the queue is full" } else { "they cannot be read now" };
-            let what = format!("sent back {retried} dead letter(s), but not {} others: {why}", reply.remaining);
-            return Err(Failure::refused(what).hint("repeat the command later"));
-        }
+        kept += reply.kept;
+        reason = reason.or((reply.kept > 0).then_some(reply.reason));
+        has_more = !reply.next.is_empty();
+        request.after = reply.next;
+    }
+    if let Some(reason) = reason {
+        let what = format!("sent back {retried} dead letter(s); {kept} message(s) stay, the first because {reason}");
+        return Err(Failure::refused(what).hint("`rookery backlog list` shows them"));
     }
     match api.output {
         Output::Json => output::json(&json!({"retried": retried})),

@@ -1,12 +1,13 @@
 //! Listing, reading and removing queued messages, through a node that leads only some of their shards.
 
-use rookery_broker::mqtt::codec::QoS;
+use rookery_broker::mqtt::codec::{Publish, QoS};
+use rookery_edge::client::{Client, Event, message};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
-use super::queues::cli;
+use super::queues::{cli, try_cli};
 use crate::dev::until;
-use crate::harness::{connect, credentials, next_message, three};
+use crate::harness::{Running, connect, credentials, json_of, next_message, three};
 use crate::mqtt::sessions::session;
 
 fn column<'a>(rows: &'a Value, name: &str) -> Vec<&'a str> {
@@ -67,7 +68,61 @@ async fn an_operator_reads_and_removes_the_messages_of_a_queue_a_session_and_a_p
     until("the job is a dead letter", has_failed).await.expect("it is");
     assert_eq!(column(&cli(&cluster, "backlog list dead-letters jobs").await, "payload"), ["poison"]);
     cli(&cluster, "queue update jobs --max-deliveries 0 --ack-timeout 0").await;
-    assert_eq!(cli(&cluster, "backlog retry jobs --all").await, json!({"retried": 1}));
+    assert_eq!(cli(&cluster, "backlog retry dead-letters jobs --all").await, json!({"retried": 1}));
     assert_eq!(column(&cli(&cluster, "backlog list queue jobs").await, "payload"), ["poison"]);
     assert_eq!(cli(&cluster, "backlog list dead-letters jobs").await, json!([]));
+
+    dead_letters_return_to_their_push_subscription(&cluster, &mut publisher).await;
+    dead_letters_return_to_their_link(&cluster, &mut publisher).await;
+}
+
+/// The subscription `hook` is paused, so its letters are made here.
+async fn dead_letters_return_to_their_push_subscription(cluster: &Running, publisher: &mut Client) {
+    cli(cluster, "push update hook --dead-letter-topic dead/hook").await;
+    cli(cluster, "queue create dead --filter dead/#").await;
+    cli(cluster, "backlog purge push hook").await;
+    for (topic, former) in [("dead/hook", "t/6"), ("dead/hook", "secret"), ("dead/other", "t/7"), ("dead/hook", "t/8")]
+    {
+        let mut letter = message(topic, "again", QoS::AtLeastOnce);
+        let labels = [("rookery-topic", former), ("rookery-subscription", "hook")];
+        letter.properties.user_properties.extend(labels.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        publisher.start_publish(letter).expect("fits");
+        assert!(matches!(publisher.next().await, Ok(Event::Acked(_, reason)) if !reason.is_error()));
+    }
+    let said = try_cli(cluster, "backlog retry queue dead --all").await.expect_err("two are forged");
+    assert!(said.contains("sent back 2 dead letter(s); 2 message(s) stay"), "{said}");
+    assert_eq!(column(&cli(cluster, "backlog list push hook").await, "topic"), ["t/6", "t/8"]);
+    assert_eq!(column(&cli(cluster, "backlog list queue dead").await, "topic").len(), 2);
+}
+
+/// Each broker rejects a retained message of the other one, until its limit is raised.
+async fn dead_letters_return_to_their_link(cluster: &Running, near: &mut Client) {
+    let limit = async |broker: &str, most: u8| {
+        json_of(cluster, &format!("broker update {broker} --namespace demo --set retained_messages={most}")).await
+    };
+    json_of(cluster, "broker create far --namespace demo").await;
+    let issued = json_of(cluster, "broker issue far --namespace demo --client-id device").await;
+    let link =
+        cli(cluster, "link create l --to far --filter # --direction both --local-prefix n/ --remote-prefix f/").await;
+    let letters = format!("client {}", link["dead_letter_session"].as_str().expect("a client ID"));
+    let mut far = connect(cluster, 2, &("device".into(), issued["device"].as_str().expect("a token").into())).await;
+    for (rejecting, sent, renamed) in [("far", "n/1", "f/1"), ("hello", "f/2", "n/2")] {
+        let (source, destination) = if rejecting == "far" { (&mut *near, &mut far) } else { (&mut far, &mut *near) };
+        destination.publish("takes the room", "x", QoS::AtLeastOnce, true).await.expect("is answered");
+        limit(rejecting, 1).await;
+        source.publish(sent, "kept", QoS::AtLeastOnce, true).await.expect("is answered");
+        let is_dead =
+            async || try_cli(cluster, &format!("backlog list {letters}")).await.is_ok_and(|it| it != json!([]));
+        until("it is a dead letter", is_dead).await.expect("it is");
+        limit(rejecting, 8).await;
+        destination.subscribe(&[(renamed, QoS::AtMostOnce)]).await.expect("is granted");
+        assert_eq!(cli(cluster, &format!("backlog retry {letters} --all")).await, json!({"retried": 1}));
+        assert_eq!(next_message(destination).await, (renamed.to_owned(), "kept".to_owned()));
+        destination.subscribe(&[(renamed, QoS::AtMostOnce)]).await.expect("is granted");
+        let retained = destination.next().await;
+        assert!(
+            matches!(&retained, Ok(Event::Message(it)) if matches!(**it, Publish { retain: true, .. })),
+            "{retained:?}"
+        );
+    }
 }

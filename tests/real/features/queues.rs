@@ -13,7 +13,7 @@ use time::format_description::well_known::Rfc3339;
 use crate::dev::until;
 use crate::harness::{Running, connect, credentials, ended, get, next_message, start};
 
-async fn try_cli(cluster: &Running, words: &str) -> Result<Value, String> {
+pub(super) async fn try_cli(cluster: &Running, words: &str) -> Result<Value, String> {
     let info = cluster.info();
     let broker = if words.starts_with("broker") { "" } else { "--broker " };
     let words = format!("{words} {broker}{} --namespace {} --output json", info.broker, info.namespace);

@@ -59,6 +59,7 @@ const PURE: &[&str] = &[
     "jwt/src",
     "server/admin/src/fuzz",
     "server/admin/src/resources/traffic/history",
+    "server/delivery/src/dead_letter",
     "server/delivery/src/hooks/batch",
     "server/delivery/src/hooks/queue",
     "server/delivery/src/links/lag",

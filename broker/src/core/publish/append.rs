@@ -123,7 +123,8 @@ impl Core {
         };
         let served = plan.members.groups().take(SERVED_GROUPS).filter_map(|group| tenant.group_at(group));
         let served = Vec::from_iter(served.flat_map(|group| name_hash(&group.filter).to_be_bytes()));
-        let matching = Matching { publisher: None, once, share_key: plan.members.share_key(), served: &served };
+        let share_key = plan.members.share_key(self.feeds.queues_births());
+        let matching = Matching { publisher: None, once, share_key, served: &served };
         let is_moved = client.as_ref().is_some_and(|client| client.moves_messages()) && self.feeds.paces_links();
         let receivers = if message.is_birth() {
             Receivers::OfBirth

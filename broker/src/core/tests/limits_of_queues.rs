@@ -1,11 +1,12 @@
 //! Queues at their limits, and limits that change while messages wait.
 
 use std::num::NonZeroU32;
+use std::ops::RangeInclusive;
 
 use rookery_base::ids::PushId;
 use rookery_base::limits::{STALLED_AFTER, WhenFull};
 use rookery_base::topics::{NamedQueue, QueueOptions};
-use rookery_shard::{BrokerFill, BrokerTerms, Command};
+use rookery_shard::{BrokerFill, BrokerTerms, Command, LEAST_READ};
 
 use super::jobs::jobs_queue;
 use super::sessions::{in_shard, publish, resume, subscriber};
@@ -87,24 +88,51 @@ fn a_link_stops_waiting_for_a_subscriber_that_has_left_or_stalled() {
     }
 }
 
+#[test]
+fn a_link_does_not_wait_again_for_a_stalled_session_that_takes_one_message() {
+    let mut w = World::new();
+    let (link, conn) = link_and_subscriber(&mut w);
+    let (queue, finished) = w.shard.state().paced_queues().next().expect("a full queue");
+    w.shard.apply(&Command::Stalled(queue, finished));
+    w.pass(SECOND);
+    assert!(acknowledge(&mut w, conn) < LEAST_READ as usize);
+    w.pass(SECOND);
+    w.pass(SECOND);
+    assert!(w.shard.state().queue(queue).is_some_and(|queue| queue.finished() > finished));
+    for n in 81..=160 {
+        w.send(link, &message("t", n, 500_000));
+    }
+    w.pass(SECOND);
+    assert_eq!(w.sent(link, Version::V5).len(), 160);
+}
+
 /// A message as a link sends it.
 pub(super) fn over_link(mut message: Publish) -> Packet {
     message.properties.user_properties.push((VIA.into(), "elsewhere".into()));
     Packet::Publish(Box::new(message))
 }
 
-/// A link has 300 messages for a subscriber without a session, which takes 2 at a time and whose queue may hold 20.
-fn link_and_temporary_subscriber(w: &mut World) -> (ConnKey, ConnKey) {
+/// A link, and a subscriber without a session, which takes 2 messages at a time and whose queue may hold 20.
+fn link_and_subscriber_of_twenty(w: &mut World) -> (ConnKey, ConnKey) {
     w.configure(|settings| (settings.queue_messages, settings.send_maximum) = (20, 2));
     let conn = w.join(Connect::new(Version::V5, "s"));
     let effects = w.subscribe(conn, "t/#", AtLeastOnce);
     w.settle(effects);
     w.sent(conn, Version::V5);
-    let link = w.join(link_connect());
-    for n in 1..=300 {
+    (w.join(link_connect()), conn)
+}
+
+fn send_over_link(w: &mut World, link: ConnKey, numbers: RangeInclusive<u16>) {
+    for n in numbers {
         let (topic, packet_id) = (format!("t/{n}"), Some(id(n)));
         w.send(link, &over_link(Publish { topic, qos: AtLeastOnce, packet_id, ..Publish::default() }));
     }
+}
+
+/// The link has 300 messages for that subscriber.
+fn link_and_temporary_subscriber(w: &mut World) -> (ConnKey, ConnKey) {
+    let (link, conn) = link_and_subscriber_of_twenty(w);
+    send_over_link(w, link, 1..=300);
     (link, conn)
 }
 
@@ -138,6 +166,31 @@ fn a_link_stops_waiting_for_a_subscriber_without_a_session_that_has_left_or_stal
         w.pass(SECOND);
         assert_eq!(w.sent(link, Version::V5).len(), 300);
     }
+}
+
+#[test]
+fn a_link_stops_waiting_for_a_subscriber_that_takes_a_message_now_and_then() {
+    let mut w = World::new();
+    let (link, conn) = link_and_temporary_subscriber(&mut w);
+    assert_eq!(Vec::from_iter(w.core.slow_subscribers(5).into_iter().map(|it| it.client)), ["s".into()]);
+    for _ in 0..4 {
+        assert_eq!(acknowledge(&mut w, conn), 2);
+        w.pass(SECOND);
+        w.pass(STALLED_AFTER / 4);
+    }
+    w.pass(SECOND);
+    assert_eq!(w.sent(link, Version::V5).len(), 300);
+    assert_eq!(w.core.slow_subscribers(5), []);
+}
+
+#[test]
+fn a_link_never_waits_for_a_subscriber_that_has_hung_before_its_queue_fills() {
+    let mut w = World::new();
+    let (link, _) = link_and_subscriber_of_twenty(&mut w);
+    send_over_link(&mut w, link, 1..=3);
+    w.pass(STALLED_AFTER);
+    send_over_link(&mut w, link, 4..=300);
+    assert_eq!(w.sent(link, Version::V5).len(), 300);
 }
 
 #[test]

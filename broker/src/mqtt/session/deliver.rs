@@ -229,7 +229,12 @@ impl Session {
         self.pump(now, out)
     }
 
-    /// Whether the queue behind its receive window is at least half full.
+    /// The number of messages in the queue behind its receive window.
+    pub fn queued_messages(&self) -> usize {
+        self.window.queue.len()
+    }
+
+    /// Whether that queue is at least half full.
     pub fn is_behind(&self) -> bool {
         self.window.is_half_full()
     }

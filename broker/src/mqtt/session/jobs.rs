@@ -10,8 +10,8 @@ use bytes::Bytes;
 use rookery_base::clock::Moment;
 use rookery_base::ids::GroupId;
 use rookery_base::topics::Partition;
-use rookery_shard::Failure;
 use rookery_shard::worker_api::{ConsumerOrder, Job, JobCredit, JobId};
+use rookery_shard::{Failure, is_will_key};
 
 use self::failures::Answers;
 pub use self::failures::{Departure, JobRules};
@@ -42,14 +42,22 @@ pub struct TakenJob {
     cost: JobCredit,
     /// How often a client has got it before.
     deliveries: u32,
+    /// See [`rookery_shard::Matching::share_key`].
+    key: u32,
     rules: JobRules,
 }
 
 impl TakenJob {
     /// A job for the consumer `number`.
     pub fn of(number: u32, job: &Job, rules: JobRules) -> Self {
-        let deliveries = job.terms.map_or(0, |terms| terms.attempts.deliveries);
-        Self { number, id: job.id, cost: JobCredit::of(&job.body), deliveries, rules }
+        let (deliveries, key) = job.terms.map_or((0, 0), |terms| (terms.attempts.deliveries, terms.key));
+        Self { number, id: job.id, cost: JobCredit::of(&job.body), deliveries, key, rules }
+    }
+
+    /// Whether this birth message must be delivered again if `other` is. Without a will key, any earlier job may be its will.
+    fn follows(&self, other: &Self) -> bool {
+        let is_earlier = other.number == self.number && other.id.position < self.id.position;
+        is_earlier && (other.key == self.key || !is_will_key(self.key))
     }
 }
 
@@ -157,6 +165,11 @@ impl Jobs {
     fn close(&mut self, job: &TakenJob, failure: Option<Failure>) {
         self.consumers.entry(job.number).and_modify(|consumer| consumer.open -= 1);
         self.tell(job, failure);
+        if failure.is_some() && !self.births.is_empty() {
+            for birth in Vec::from_iter(self.births.extract_if(.., |birth| birth.follows(job))) {
+                self.tell(&birth, Some(Failure::Unsent));
+            }
+        }
     }
 
     /// The client has answered a job with PUBACK or PUBREC.
@@ -175,7 +188,7 @@ impl Jobs {
     fn send_at_most_once(&mut self, job: TakenJob, published: QoS, sent: &Unacknowledged) {
         // Only named queues have other messages of QoS 0 than birth messages.
         let is_of_group = self.consumers.get(&job.number).is_some_and(|it| it.source.partition.is_none());
-        if is_of_group && published == QoS::AtMostOnce {
+        if (is_of_group || is_will_key(job.key)) && published == QoS::AtMostOnce {
             self.births.push(job);
             self.finish_births(sent);
         } else {
@@ -186,8 +199,7 @@ impl Jobs {
     /// See [`Session::finish_births`].
     pub(super) fn finish_births(&mut self, sent: &Unacknowledged) {
         for birth in mem::take(&mut self.births) {
-            let is_earlier = |it: &SentJob| it.taken.number == birth.number && it.taken.id.position < birth.id.position;
-            if sent.iter().filter_map(|entry| entry.job()).any(is_earlier) {
+            if sent.iter().filter_map(|entry| entry.job()).any(|it| !it.is_overdue && birth.follows(&it.taken)) {
                 self.births.push(birth);
             } else {
                 self.tell(&birth, None);

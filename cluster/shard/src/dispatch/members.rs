@@ -8,8 +8,8 @@ use rookery_base::topics::mix;
 
 use super::MemberKey;
 use super::backlog::Known;
-use crate::Assignment;
 use crate::worker_api::{Consumer, ConsumerTerms, JobCredit};
+use crate::{Assignment, is_will_key};
 
 /// Sorts before all members.
 const FIRST_MEMBER: MemberKey = (0, Consumer { nonce: Nonce(0), number: 0 });
@@ -185,13 +185,25 @@ impl Members {
         Some(*self.last.insert(*next))
     }
 
+    /// The members that have jobs with this key.
+    fn holders_of(&self, key: u32) -> impl Iterator<Item = MemberKey> {
+        let holders = self.holders.range((key, FIRST_MEMBER)..).take_while(move |((of, _), _)| *of == key);
+        holders.map(|((_, holder), _)| *holder)
+    }
+
+    /// Whether every member may get a job.
+    pub fn is_for_any(&self, job: &Known) -> bool {
+        job.declined_by.is_empty()
+            && (job.key == 0 || is_will_key(job.key) && self.holders_of(job.key).next().is_none())
+    }
+
     /// The member for a job that not every member may get. `None` if there is none, or if another member still has earlier
     /// jobs with its key.
     pub fn chosen_for(&self, position: u64, job: &Known) -> Option<MemberKey> {
         let hash = if job.key > 0 { u64::from(job.key) } else { position };
         let able = self.iter().filter(|(key, member)| !member.is_leaving && !job.declined_by.contains(key));
-        let (chosen, _) = able.max_by_key(|(_, member)| mix(member.terms.client ^ hash))?;
-        let mut holders = self.holders.range((job.key, FIRST_MEMBER)..).take_while(|((key, _), _)| *key == job.key);
-        holders.all(|((_, holder), _)| *holder == chosen).then_some(chosen)
+        let has_will = |member| is_will_key(job.key) && self.holders.contains_key(&(job.key, member));
+        let (chosen, _) = able.max_by_key(|(key, member)| (has_will(*key), mix(member.terms.client ^ hash)))?;
+        self.holders_of(job.key).all(|holder| holder == chosen).then_some(chosen)
     }
 }

@@ -260,7 +260,7 @@ impl Dispatcher {
             Wait::Time(job.attempts.retry_at)
         } else if job.attempts.behind > self.unread {
             Wait::Others(job.attempts.behind)
-        } else if job.key == 0 && job.declined_by.is_empty() {
+        } else if self.members.is_for_any(job) {
             Wait::AnyMember
         } else {
             self.members.chosen_for(position, job).map_or(Wait::Blocked, Wait::Member)

@@ -7,6 +7,7 @@ use bytes::{Bytes, BytesMut};
 use rookery_base::clock::UnixMillis;
 use rookery_base::consensus::UnknownCommand;
 use rookery_base::ids::{BrokerId, Epoch, GroupId, Incarnation, QueueId, SessionId, SessionName, WorkerId};
+use rookery_base::topics::name_hash;
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::queue_limits::{BrokerFill, QueueLimits};
@@ -121,11 +122,24 @@ pub struct Matching<'a> {
     pub publisher: Option<SessionId>,
     /// Set if the message may be published again, and must be queued only once.
     pub once: Option<Once>,
-    /// Messages with the same key go to the same member of a shared subscription. 0: to any member.
+    /// Messages with the same key go to the same member of a shared subscription. 0: to any member. See also
+    /// [`is_will_key`].
     pub share_key: u32,
     /// The shared subscriptions whose members got the message directly: the `topics::name_hash` of each, big-endian.
     #[serde(serialize_with = "at_once")]
     pub served: &'a [u8],
+}
+
+/// The [`Matching::share_key`] of a client's wills and birth messages, unless its broker chooses members by a hash. Since
+/// level 14.
+pub fn will_key(client: &str) -> u32 {
+    (name_hash(client) as u32 & !1).max(2)
+}
+
+/// Whether a share key is a [`will_key`]; the others are odd. Its jobs keep their order, but the key has a member only while
+/// that has one of them. So a consumer that hangs holds up no further wills.
+pub fn is_will_key(key: u32) -> bool {
+    key > 0 && key.is_multiple_of(2)
 }
 
 /// Identifies a message that may be published again, by any worker.

@@ -24,8 +24,8 @@ pub(crate) struct QueueExtras {
     pub when_full: Option<WhenFull>,
     /// Whether it takes no publishes, because its partition is only for replays.
     pub is_closed: bool,
-    /// Whether its connected consumers have stopped taking messages. Links do not wait for such a queue.
-    pub is_stalled: bool,
+    /// Above 0 if its connected consumers have stalled: the messages that they must take until links wait for them again.
+    pub stalled_for: u64,
     pub drops: Option<Drops>,
     /// The jobs that were delivered and not acknowledged, by position.
     pub attempts: BTreeMap<u64, Attempts>,
@@ -61,7 +61,7 @@ pub(crate) struct Tables {
 impl QueueExtras {
     /// These messages have left the queue.
     pub fn finish(&mut self, positions: &Positions) {
-        self.is_stalled = false;
+        self.stalled_for = self.stalled_for.saturating_sub(positions.count());
         for range in positions.ranges() {
             while let Some((&position, _)) = self.attempts.range(range.clone()).next() {
                 self.attempts.remove(&position);

@@ -218,9 +218,9 @@ impl Queue {
         self.extras().is_some_and(|extras| extras.is_closed)
     }
 
-    /// Whether a connected client takes its messages, however slowly.
+    /// Whether a connected client takes its messages. See [`Reading`](crate::Reading).
     fn is_read(&self) -> bool {
-        self.is_served() && !self.extras().is_some_and(|extras| extras.is_stalled)
+        self.is_served() && self.extras().is_none_or(|extras| extras.stalled_for == 0)
     }
 
     /// The position of the next message.
@@ -509,7 +509,7 @@ impl Queue {
     /// A connection has got the session. For a shared queue: a member is connected.
     pub(crate) fn connection_began(&mut self) {
         if !self.is_served() && self.extras.is_some() {
-            self.change_extras(|extras| extras.is_stalled = false);
+            self.change_extras(|extras| extras.stalled_for = 0);
         }
         self.connection = Connection::Sending;
     }

@@ -17,7 +17,8 @@ const PER_ENTRY: usize = 1 << 18;
 // The bits of a subscription's options, as the broker encodes them.
 const QOS: u64 = 0b11;
 pub(crate) const NO_LOCAL: u64 = 1 << 2;
-const RETAIN_AS_PUBLISHED: u64 = 1 << 3;
+/// In the options of a subscription: RETAIN stays as it was published.
+pub const RETAIN_AS_PUBLISHED: u64 = 1 << 3;
 /// The session has yet to get the retained messages for the subscription.
 pub const UNREAD: u64 = 1 << 4;
 const ID_SHIFT: u32 = 8;

@@ -10,7 +10,7 @@ use rookery_base::ids::{BrokerId, QueueId};
 use super::filters::{Demand, is_queued};
 use super::queue_limits::QueueLimits;
 use super::shared::inner_filter;
-use crate::{Outcome, Queue, ShardState};
+use crate::{LEAST_READ, Outcome, Queue, ShardState};
 
 impl ShardState {
     /// The brokers that have such queues, with the limits that these have reached.
@@ -25,10 +25,10 @@ impl ShardState {
             .filter_map(|id| Some((id, self.queue(id)?.finished())))
     }
 
-    /// No message has left this queue for a long time, since `finished` messages had. Links stop waiting for it.
+    /// The client of this queue had stalled when `finished` messages had left it. Links stop waiting for it.
     pub(crate) fn stall(&mut self, id: QueueId, finished: u64) -> Outcome {
-        if self.has_work_queues() && self.queue(id).is_some_and(|queue| queue.finished() == finished) {
-            self.change_queue(id, |queue| queue.change_extras(|extras| extras.is_stalled = true));
+        if self.has_work_queues() && self.queue(id).is_some_and(|queue| queue.finished() < finished + LEAST_READ) {
+            self.change_queue(id, |queue| queue.change_extras(|extras| extras.stalled_for = LEAST_READ));
         }
         Outcome::Done
     }

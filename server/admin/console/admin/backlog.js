@@ -53,30 +53,40 @@ function removal(backlog, id) {
   });
 }
 
+/** @param {Backlog} backlog @param {BacklogMessage} message */
+const isDeadLetter = ({ kind }, message) =>
+  kind === "dead-letters" || Boolean(message.user_properties?.some(([name]) => name === "rookery-topic"));
+
 /**
  * @param {Backlog} backlog @param {string} text
  * @param {{ids: string[]} | {end: string}} which Some dead letters, or all before the end of a list.
  */
 function retry(backlog, text, which) {
   const ids = "ids" in which ? which.ids : [];
-  return (
-    backlog.kind === "dead-letters" &&
-    action(text, "retryDeadLetters", {
-      title: `Retry ${ids.length > 0 ? `the message ${ids[0]}` : "all dead letters"} of ${backlog.name}`,
-      about: "A dead letter goes to the end of its queue, and its deliveries count from 0 again.",
-      request: { ...backlog, queue: backlog.name, ...which },
-      command: inBroker(backlog, "backlog retry", [backlog.name, ...ids], { all: ids.length === 0 }),
-      async send(request) {
-        for (;;) {
-          const part = await call("retryDeadLetters", request);
-          if (part.remaining === 0) return part;
-          const why = part.full ? "the queue is full" : "they cannot be read now";
-          if (part.retried === 0) throw new Error(`${count(part.remaining, "dead letter")} left: ${why}`);
-        }
-      },
-    })
-  );
+  return action(text, "retryDeadLetters", {
+    title: `Retry ${ids.length > 0 ? `the message ${ids[0]}` : "all dead letters"} of ${backlog.name}`,
+    about: "A dead letter goes back to its queue, push subscription or bridge, behind the messages that wait there.",
+    request: { ...backlog, ...which },
+    command: inBroker(backlog, `backlog retry ${backlog.kind}`, [backlog.name, ...ids], { all: ids.length === 0 }),
+    async send(request) {
+      let part = await call("retryDeadLetters", request);
+      let { kept, reason } = part;
+      while (part.next) {
+        part = await call("retryDeadLetters", { ...request, after: part.next });
+        kept += part.kept;
+        reason ||= part.reason;
+      }
+      if (kept > 0) throw new Error(`${count(kept, "message")} left, the first because ${reason}`);
+      return part;
+    },
+  });
 }
+
+/** @param {Backlog} backlog @param {BacklogMessage} message */
+const actionsFor = (backlog, message) => [
+  isDeadLetter(backlog, message) && retry(backlog, "Retry", { ids: [message.id] }),
+  removal(backlog, message.id),
+];
 
 /** @param {BacklogMessage} message */
 const payloadOf = (message) => decoded({ ...message, payload_bytes: message.bytes });
@@ -102,11 +112,12 @@ function list(backlog, signal) {
       Queued: time(message.queued_on),
       ...(kind === "queue" && { Deliveries: message.deliveries }),
       Payload: may("user") && mono(oneLine(payloadOf(message))),
-      Actions: [retry(backlog, "Retry", { ids: [message.id] }), removal(backlog, message.id)],
+      Actions: actionsFor(backlog, message),
     }));
+    const hasDeadLetters = found.messages.some((message) => isDeadLetter(backlog, message));
     return card(
       `${KINDS[kind].title} ${name}`,
-      found.total > 0 && [retry(backlog, "Retry all", { end: found.end }), purge],
+      found.total > 0 && [hasDeadLetters && retry(backlog, "Retry all", { end: found.end }), purge],
       muted(`${count(found.total, "message")}, ${size(found.total_bytes)}.`),
       messages,
       pager.buttons(found.next),
@@ -133,7 +144,7 @@ async function details(backlog, id) {
     "User properties": message.user_properties?.map(([name, value]) => h("div", {}, mono(`${name}: ${value}`))),
   });
   const payload = may("user") ? payloadBlock(payloadOf(message)) : muted("A viewer sees no payloads.");
-  return card(`Message ${id}`, [retry(backlog, "Retry", { ids: [id] }), removal(backlog, id)], about, payload);
+  return card(`Message ${id}`, actionsFor(backlog, message), about, payload);
 }
 
 /**

@@ -6,9 +6,9 @@ use rookery_broker::mqtt::codec::MessageProperties;
 use rookery_cluster::feeds::{BacklogHead, LastDrop, Retried};
 use rookery_metadata::Role;
 use rookery_query::backlogs::{
-    FindBacklog, ReadBacklog, RecentDrops, RemoveFromBacklog, RetryDeadLetters, SeenEntry, SeenMessage,
+    FindBacklog, ReadBacklog, RecentDrops, RemoveFromBacklog, RetryDeadLetters, SeenEntry, SeenMessage, SlowSubscribers,
 };
-use rookery_shard::{Backlog, Drops, QueueSize, Removed};
+use rookery_shard::{Backlog, ClaimKey, Drops, QueueSize, Removed};
 
 use super::*;
 use crate::resources::backlogs::actions::{get, list, purge, remove, retry};
@@ -54,6 +54,14 @@ pub(super) fn add_handlers(table: &mut Handlers, metadata: &Metadata) {
     table.add_numbered(&(), async |(), _, asked: RetryDeadLetters| {
         let moved = WAITING.filter(|position| asked.positions.iter().any(|range| range.contains(position))).count();
         Some(Retried { moved: moved as u64, ..<_>::default() })
+    });
+    // Links wait for each named queue.
+    table.add_numbered(metadata, async |metadata, _, _: SlowSubscribers| {
+        let state = metadata.view();
+        let queues = state.queues_by_broker().flat_map(|all| all.iter());
+        Some(
+            queues.filter_map(|it| Some(ClaimKey { broker: it.broker, client: it.partition_keys().next()? })).collect(),
+        )
     });
     // Each partition of a named queue has dropped a message.
     table.add_numbered(metadata, async |metadata, _, _: RecentDrops| {
@@ -178,7 +186,8 @@ async fn dead_letters_are_sent_back_by_their_ids_or_up_to_the_end_of_a_list() {
     assert_eq!((jobs.messages[0].deliveries, dead.messages[0].deliveries), (Some(2), None));
     let run = async |ids: &[&str], end: &str| {
         let admin::RemoveFromBacklogRequest { namespace, broker, name, ids, request_id, .. } = removal("jobs", ids);
-        let request = admin::RetryDeadLettersRequest { namespace, broker, name, ids, end: end.into(), request_id };
+        let (kind, end, after) = ("dead-letters".into(), end.into(), String::new());
+        let request = admin::RetryDeadLettersRequest { namespace, broker, kind, name, ids, end, after, request_id };
         world.call(&world.token).run(retry, request).await.map(|reply| reply.retried).map_err(|error| error.kind)
     };
     assert_eq!(run(&["0-7-10", "1-7-12"], "").await, Ok(2));
@@ -200,4 +209,29 @@ async fn drops_show_in_the_description_of_a_client_and_once_for_each_broker_in_t
         matches!(&warnings[..], [one] if one.contains("demo/hello") && one.contains("$queue/jobs")),
         "{warnings:?}"
     );
+}
+
+#[tokio::test]
+async fn the_status_names_the_subscribers_for_which_bridges_wait() {
+    let world = with_queue().await;
+    let status = world.call(&world.token).run(resources::cluster::actions::status, admin::StatusRequest {}).await;
+    let warnings = status.unwrap().warnings;
+    assert!(
+        warnings.iter().any(|it| it.contains(r#"demo/hello wait for the slow subscriber "$queue/jobs""#)),
+        "{warnings:?}"
+    );
+}
+
+#[tokio::test]
+async fn a_retry_passes_over_messages_that_are_no_dead_letters_and_says_so() {
+    let world = with_queue().await;
+    let admin::ListBacklogRequest { namespace, broker, kind, name, .. } = listing("queue", "jobs");
+    let end = "0-7-13.1-7-12".into();
+    let mut request = admin::RetryDeadLettersRequest { namespace, broker, kind, name, end, ..<_>::default() };
+    for (kept, next) in [(3, "0-7-13"), (2, "1-7-12"), (0, "")] {
+        let reply = world.call(&world.token).run(retry, request.clone()).await.unwrap();
+        assert_eq!((reply.retried, reply.kept, &*reply.next), (0, kept, next));
+        assert_eq!(reply.reason.contains("no dead letter"), kept > 0);
+        request.after = reply.next;
+    }
 }

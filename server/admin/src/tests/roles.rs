@@ -150,7 +150,8 @@ fn one_of_each() -> Vec<Case> {
             a::RemoveFromBacklogRequest { namespace, broker, kind: "queue".into(), name };
         User "purge backlog" backlogs::actions::purge,
             a::PurgeBacklogRequest { namespace, broker, kind: "queue".into(), name };
-        User "retry dead letters" backlogs::actions::retry, a::RetryDeadLettersRequest { namespace, broker, name };
+        User "retry dead letters" backlogs::actions::retry,
+            a::RetryDeadLettersRequest { namespace, broker, kind: "queue".into(), name };
         User "create queue" queues::actions::create, a::CreateQueueRequest { namespace, broker, name };
         Viewer "" queues::actions::list, a::ListQueuesRequest { namespace, broker };
         Viewer "" queues::actions::describe, a::QueueRequest { namespace, broker, name };

@@ -1,18 +1,21 @@
 //! Keeps the messages that a link's destination rejects. They wait in a further session of the link's own broker, so the
-//! commands for backlogs list, show and remove them.
+//! commands for backlogs list, show, remove and retry them.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_base::topics::Acl;
 use rookery_broker::core::{Admitted, Principal, Settings};
-use rookery_broker::mqtt::codec::{MessageProperties, Publish, QoS, ReasonCode};
+use rookery_broker::mqtt::codec::{Publish, QoS, ReasonCode};
+use rookery_broker::mqtt::session::internal::Route;
 use rookery_edge::local::{Checked, Published, SESSION_EXPIRY};
 use rookery_metadata::{Link, Side};
 use tokio::time::sleep;
 
 use super::dial::{Dialer, text};
 use super::splice::Letter;
+use super::topics::Topics;
+use crate::dead_letter::{self, FROM, RETAIN, label};
 
 /// Most dead letters of a link. Further rejected messages are dropped.
 pub const MAX_DEAD_LETTERS: u64 = 10_000;
@@ -20,10 +23,16 @@ pub const MAX_DEAD_LETTERS: u64 = 10_000;
 const ATTEMPTS: u32 = 3;
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// The user properties that a dead letter gets. Those of push subscriptions have the same.
-const TOPIC: &str = "rookery-topic";
-const ERROR: &str = "rookery-error";
-const OMITTED: &str = "rookery-omitted-bytes";
+/// Stands for the link's own broker in [`FROM`].
+const LOCAL: &str = "local";
+
+/// What has become of a dead letter that is sent back.
+pub enum Returned {
+    /// It came from the other broker, and the link's own broker has taken it now.
+    Published,
+    /// It came from the link's own broker, so this message belongs in the link's queue there.
+    ForQueue(Box<Publish>),
+}
 
 pub struct DeadLetters<'a> {
     pub dialer: &'a Dialer,
@@ -99,18 +108,42 @@ impl DeadLetters<'_> {
         });
         failure.map_or(Ok(()), Err)
     }
+
+    /// Gives the message of a letter another try.
+    ///
+    /// # Errors
+    /// Why the letter must stay.
+    pub async fn send_back(&self, letter: Publish) -> Result<Returned, String> {
+        let from = label(&letter, FROM).ok_or("the bridge could not read its message")?.to_owned();
+        let retain = label(&letter, RETAIN).is_some();
+        let mut message = Publish { retain, ..dead_letter::open(letter)? };
+        let (topics, no_rule) = (Topics::of(self.link), "no rule of the bridge matches its topic any more");
+        if from == LOCAL {
+            let is_carried = topics.carries(Side::Local, &message.topic);
+            return if is_carried { Ok(Returned::ForQueue(Box::new(message))) } else { Err(no_rule.to_owned()) };
+        }
+        let by = self.dialer.admitted(self.link, Side::Local).ok_or("the broker was deleted")?;
+        // With its route, the link does not carry it back to where it came from.
+        let route = Route::take(&mut message);
+        if !topics.translate(Side::Remote, &mut message) {
+            return Err(no_rule.to_owned());
+        }
+        route.put(&mut message, &from);
+        message.qos = by.settings.qos().min(QoS::AtLeastOnce);
+        message.retain &= by.settings.retain();
+        match self.dialer.local.publish(&by, vec![message]).await.map(|mut outcomes| outcomes.pop()) {
+            Ok(Some(Published::Taken(_))) => Ok(Returned::Published),
+            Ok(Some(Published::Refused(why))) | Err((_, why)) => Err(format!("the broker refuses it: {why}")),
+            Ok(Some(Published::Unknown) | None) => Err("a node does not respond, so it may have arrived".to_owned()),
+        }
+    }
 }
 
 /// The forms of a dead letter, from the fullest to the smallest.
-fn forms(prefix: &str, Letter { message, why, .. }: &Letter) -> impl Iterator<Item = Publish> {
-    let added = [(TOPIC.to_owned(), message.topic.clone()), (ERROR.to_owned(), why.clone())];
-    let mut whole = MessageProperties { message_expiry: None, ..message.properties.clone() };
-    // A publisher must not forge these.
-    whole.user_properties.retain(|(name, _)| ![TOPIC, ERROR, OMITTED].contains(&name.as_str()));
-    whole.user_properties.extend(added.clone());
-    let mut bare = MessageProperties { user_properties: added.into(), ..MessageProperties::default() };
-    bare.user_properties.push((OMITTED.to_owned(), message.payload.len().to_string()));
-    let contents = [(whole, message.payload.clone()), (bare, <_>::default())];
+fn forms(prefix: &str, Letter { message, why, source_name, receipt }: &Letter) -> impl Iterator<Item = Publish> {
+    let from = source_name.as_deref().map(|name| (FROM, if receipt.source == Side::Local { LOCAL } else { name }));
+    let labels = Vec::from_iter(from.into_iter().chain(message.retain.then_some((RETAIN, "1"))));
+    let contents = dead_letter::contents(message, &labels, why);
     let topics = [format!("{prefix}/{}", message.topic), prefix.to_owned()];
     contents.into_iter().flat_map(move |(properties, payload)| {
         topics.clone().map(|topic| {

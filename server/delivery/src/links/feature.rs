@@ -1,15 +1,20 @@
 //! Links on a node.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
+use parking_lot::Mutex;
 use rookery_base::ids::{BrokerId, LinkId};
 use rookery_base::threads::Threads;
+use rookery_broker::mqtt::codec::Publish;
 use rookery_edge::local::Local;
+use rookery_metadata::Link;
 use rookery_query::status::{LinkCounts, LinkProgress, SeenLink};
 use rookery_telemetry::Page;
 use tokio::task::JoinSet;
 
+use super::dead_letters::DeadLetters;
+pub use super::dead_letters::Returned;
 use super::dial::Dialer;
 use super::runner::{self, Running};
 use crate::context::Context;
@@ -21,16 +26,20 @@ const THREADS: usize = 2;
 pub struct LinksFeature {
     context: Arc<Context>,
     running: Arc<Running>,
+    /// The driver owns it.
+    dialer: Mutex<Weak<Dialer>>,
 }
 
 impl LinksFeature {
     pub fn new(context: Arc<Context>) -> Self {
-        Self { context, running: Arc::default() }
+        Self { context, running: Arc::default(), dialer: Mutex::default() }
     }
 
     /// Starts the driver as one of `tasks`.
     pub fn start(&self, tasks: &mut JoinSet<()>, local: Local) {
-        tasks.spawn(run(Arc::new(Dialer { context: self.context.clone(), local }), self.running.clone()));
+        let dialer = Arc::new(Dialer { context: self.context.clone(), local });
+        *self.dialer.lock() = Arc::downgrade(&dialer);
+        tasks.spawn(run(dialer, self.running.clone()));
     }
 
     fn all(&self) -> Vec<(BrokerId, LinkId, LinkProgress)> {
@@ -41,6 +50,15 @@ impl LinksFeature {
     pub fn answer(&self, broker: BrokerId) -> Vec<SeenLink> {
         let its = self.all().into_iter().filter(|(of, ..)| *of == broker);
         its.map(|(_, id, progress)| SeenLink { id, node: self.context.node, progress }).collect()
+    }
+
+    /// Gives the message of a dead letter of `link` another try.
+    ///
+    /// # Errors
+    /// Why the letter must stay.
+    pub async fn send_back(&self, link: &Link, letter: Publish) -> Result<Returned, String> {
+        let dialer = self.dialer.lock().upgrade().ok_or("the node of its session runs no bridges now")?;
+        DeadLetters { dialer: &dialer, link }.send_back(letter).await
     }
 
     pub fn metrics(&self, page: &mut Page) {

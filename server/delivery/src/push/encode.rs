@@ -8,12 +8,9 @@ use rookery_broker::mqtt::codec::{MessageProperties, Packet, PacketId, Publish, 
 use rookery_broker::mqtt::session::{internal, stamp};
 use serde::Serialize;
 
+use crate::dead_letter;
 use crate::hooks::batch::{Entry, array};
 
-/// The user properties that a dead letter gets: its former topic, the subscription's name, and the last error.
-const ADDED: [&str; 3] = ["rookery-topic", internal::SUBSCRIPTION, "rookery-error"];
-/// The user property of a dead letter whose payload did not fit: the size of that payload, bytes.
-const OMITTED: &str = "rookery-omitted-bytes";
 /// What a user property counts for besides its texts: its bytes in JSON, and some of its memory.
 const PROPERTY_BYTES: usize = 16;
 /// Most bytes that one byte of a message takes in JSON: `\u0000`.
@@ -93,25 +90,13 @@ pub struct Envelope<'a> {
 impl Envelope<'_> {
     /// The dead letter of a message, and whether it is whole. If it would exceed the broker's largest packet, it has
     /// only the added properties.
-    pub fn dead_letter(&self, message: Publish) -> (Publish, bool) {
-        let Publish { topic, payload, mut properties, .. } = message;
-        let (omitted, values) = (payload.len(), [topic, self.subscription.to_owned(), self.error.to_owned()]);
-        let mut added: Vec<_> = ADDED.into_iter().map(str::to_owned).zip(values).collect();
-        // The message may be a dead letter of another subscription, and a publisher must not forge these.
-        properties
-            .user_properties
-            .retain(|(name, _)| !ADDED.contains(&name.as_str()) && name != OMITTED && name != stamp::NAME);
-        properties.user_properties.extend(added.iter().cloned());
-        properties.message_expiry = None;
+    pub fn dead_letter(&self, message: &Publish) -> (Publish, bool) {
         let packet_id = (self.qos != QoS::AtMostOnce).then_some(PacketId::MIN);
         let empty = Publish { topic: self.topic.to_owned(), qos: self.qos, packet_id, ..Publish::default() };
-        let whole = Publish { payload, properties, ..empty.clone() };
+        let contents = dead_letter::contents(message, &[(internal::SUBSCRIPTION, self.subscription)], self.error);
+        let [whole, bare] = contents.map(|(properties, payload)| Publish { properties, payload, ..empty.clone() });
         let bytes = encode(&Packet::Publish(Box::new(whole.clone())), Version::V5, &mut BytesMut::new());
-        if bytes.is_ok_and(|bytes| bytes <= self.max_packet) {
-            return (whole, true);
-        }
-        added.push((OMITTED.to_owned(), omitted.to_string()));
-        (Publish { properties: MessageProperties { user_properties: added, ..<_>::default() }, ..empty }, false)
+        if bytes.is_ok_and(|bytes| bytes <= self.max_packet) { (whole, true) } else { (bare, false) }
     }
 }
 
@@ -170,7 +155,7 @@ mod tests {
 
     #[test]
     fn a_dead_letter_says_where_it_comes_from_and_does_not_expire() {
-        let (letter, whole) = ENVELOPE.dead_letter(message("text"));
+        let (letter, whole) = ENVELOPE.dead_letter(&message("text"));
         assert_eq!((letter.topic.as_str(), &letter.payload[..], whole), ("dead", &b"text"[..], true));
         let said = [("a", "1"), ("rookery-topic", "a/b"), ("rookery-subscription", "s"), ("rookery-error", "500")];
         let expected =
@@ -180,9 +165,9 @@ mod tests {
 
     #[test]
     fn a_dead_letter_that_would_not_fit_into_a_packet_has_no_payload() {
-        let (letter, whole) = ENVELOPE.dead_letter(message(vec![0; MAX_PACKET - 70]));
+        let (letter, whole) = ENVELOPE.dead_letter(&message(vec![0; MAX_PACKET - 70]));
         assert!(!whole && letter.payload.is_empty());
-        let omitted = (OMITTED.to_owned(), (MAX_PACKET - 70).to_string());
+        let omitted = ("rookery-omitted-bytes".to_owned(), (MAX_PACKET - 70).to_string());
         assert_eq!(letter.properties.user_properties.last(), Some(&omitted));
     }
 }

@@ -123,7 +123,7 @@ pub async fn to_dead_letters(parts: &Parts, state: &State, push: &Push, messages
     let limits = (parts.settings)(state, broker);
     let (qos, max_packet) = (limits.qos().min(QoS::AtLeastOnce), limits.max_packet);
     let envelope = Envelope { topic, qos, subscription: push.name.as_str(), error, max_packet };
-    let (letters, whole): (Vec<_>, Vec<_>) = messages.into_iter().map(|it| envelope.dead_letter(it.message)).unzip();
+    let (letters, whole): (Vec<_>, Vec<_>) = messages.iter().map(|it| envelope.dead_letter(&it.message)).unzip();
     let (mut settled, mut failure) = (Vec::new(), None);
     // A refusal does not stop the letters behind it, so each outcome counts.
     for (outcome, whole) in publish(parts, &by, letters).await.into_iter().zip(whole) {

@@ -11,7 +11,9 @@ use rookery_base::ids::{CellId, GroupId};
 use rookery_cluster::control::await_everywhere;
 use rookery_cluster::feeds::{MessagesPart, PinError, PinId, Sources};
 use rookery_query::Handlers;
-use rookery_query::backlogs::{FindBacklog, ReadBacklog, RecentDrops, RemoveFromBacklog, RetryDeadLetters, SeenEntry};
+use rookery_query::backlogs::{
+    FindBacklog, ReadBacklog, RecentDrops, RemoveFromBacklog, RetryDeadLetters, SeenEntry, SlowSubscribers,
+};
 use rookery_query::clients::HubCommand;
 use rookery_query::requests::{
     AwaitApplied, AwaitServing, ChangePin, CopyMetadata, CopyPinnedMessages, CopyPinnedOwners, CopyRetained, History,
@@ -25,6 +27,7 @@ use rookery_storage::messages::Amount;
 use super::admin::Admin;
 use super::cells::Cells;
 use super::clients;
+use super::send_back::send_back;
 use super::services::NodeServices;
 use crate::lifecycle::backup;
 
@@ -67,6 +70,8 @@ pub fn handlers(admin: &Arc<Admin>) -> Handlers {
     table.add_numbered(cells, async |cells, _, asked: RecentDrops| {
         Some(asked.join(cells.running().filter_map(|cell| Some(cell.feeds.get()?.recent_drops())).flatten()))
     });
+    table.add_numbered(cells, async |cells, _, SlowSubscribers(most)| clients::slow_subscribers(&cells, most).await);
+    table.add_numbered(admin, send_back);
     table
 }
 

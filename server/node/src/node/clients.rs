@@ -7,6 +7,7 @@ use rookery_broker::Mail;
 use rookery_broker::core::View as _;
 use rookery_query::Query as _;
 use rookery_query::clients::join;
+use rookery_shard::ClaimKey;
 use rookery_shard::worker_api::{ClientsAsked, ClientsFound, KickedSession, TrafficAsked};
 use tokio::sync::oneshot;
 
@@ -43,4 +44,19 @@ async fn in_cell(services: &NodeServices, asked: ClientsAsked) -> Option<Clients
     let found = tokio::time::timeout(asked.deadline(), join_all(workers)).await.ok()?;
     let found = found.into_iter().chain(in_shards.into_iter().map(Ok)).collect::<Result<Vec<_>, _>>().ok()?;
     Some(join(&asked, found))
+}
+
+/// At most `most` subscribers for which links wait. `None` if a worker has stopped.
+pub(super) async fn slow_subscribers(cells: &Cells, most: usize) -> Option<Vec<ClaimKey>> {
+    let mut found = Vec::new();
+    for cell in Vec::from_iter(cells.running()) {
+        found.extend(cell.feeds.get().into_iter().flat_map(|feeds| feeds.slow_subscribers(most)));
+        for mailbox in cell.mailboxes() {
+            let (reply, replied) = oneshot::channel();
+            mailbox.post(Mail::SlowSubscribers { most, answer: Box::new(|found| drop(reply.send(found))) });
+            found.extend(replied.await.ok()?);
+        }
+    }
+    found.truncate(most);
+    Some(found)
 }

@@ -31,6 +31,7 @@ mod peer_port;
 mod ports;
 mod queues;
 mod recovery;
+mod send_back;
 mod services;
 mod start;
 mod stop;

@@ -1,6 +1,9 @@
 //! Birth messages: a device whose will is "offline" says "online" with QoS 0, on the same topic (P10).
 
+use rookery_base::topics::{NamedQueue, QueueOptions};
+
 use super::*;
+use crate::core::tests::jobs::{JOBS, jobs_queue};
 use crate::mqtt::session::{LINK, POSITION};
 
 /// Connects the device, which has a will on the topic `t`.
@@ -111,6 +114,56 @@ fn a_will_that_is_redelivered_is_followed_by_the_birth_message_again() {
         w.run(Input::Closed { conn });
         assert_eq!(resume(&mut w).1, again);
     }
+}
+
+#[test]
+fn a_birth_message_waits_for_a_will_whose_retry_is_delayed() {
+    let mut w = World::new();
+    let mut conn = watcher(&mut w, World::admitted("s"), durable(false), "$share/g/t");
+    flap(&mut w, AtLeastOnce);
+    let mut payloads = got(&mut w, conn);
+    for _ in 0..4 {
+        w.run(Input::Closed { conn });
+        let (resumed, at_once) = resume(&mut w);
+        conn = resumed;
+        payloads.extend(at_once);
+        for _ in 0..20 {
+            w.pass(Duration::from_secs(1));
+        }
+        payloads.extend(got(&mut w, conn));
+    }
+    assert_eq!(payloads, ["offline", "online"].repeat(5));
+}
+
+#[test]
+fn the_member_that_has_a_will_gets_the_birth_message() {
+    let mut w = World::new();
+    let members = ["s", "other"].map(|id| {
+        let connect = Connect { client_id: id.into(), ..durable(false) };
+        watcher(&mut w, World::admitted(id), connect, "$share/g/t")
+    });
+    flap(&mut w, AtLeastOnce);
+    let mut payloads = members.map(|conn| got(&mut w, conn));
+    payloads.sort();
+    assert_eq!(payloads, [&[][..], &["offline", "online"]]);
+}
+
+#[test]
+fn a_birth_message_follows_a_will_that_the_consumer_of_a_named_queue_has_rejected() {
+    let mut w = World::new();
+    let options = QueueOptions { retries_on_error: true, ..QueueOptions::default() };
+    w.set_queue(&NamedQueue { filter: "t".into(), ..jobs_queue(1, options) });
+    let conn = w.join(Connect::new(Version::V5, "s"));
+    subscribe(&mut w, conn, JOBS, AtLeastOnce);
+    w.settle(Vec::new());
+    flap(&mut w, AtLeastOnce);
+    let sent = w.sent(conn, Version::V5);
+    let [Packet::Publish(will), _] = &sent[..] else { panic!("{sent:?}") };
+    w.send(conn, &Packet::Puback(Ack::new(will.packet_id.expect("qos 1"), ReasonCode::UNSPECIFIED_ERROR)));
+    for _ in 0..5 {
+        w.pass(Duration::from_secs(1));
+    }
+    assert_eq!(messages(&mut w, conn), ["offline 1", "online 0"]);
 }
 
 #[test]

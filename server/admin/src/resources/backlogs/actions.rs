@@ -6,15 +6,16 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use rookery_base::ids::{Epoch, QueueId};
-use rookery_broker::mqtt::codec::{MessageProperties, Publish};
+use rookery_broker::mqtt::codec::Publish;
 use rookery_cluster::feeds::BacklogHead;
 use rookery_proto::admin::{self, BacklogMessage, RemoveFromBacklogReply};
-use rookery_query::backlogs::{FindBacklog, ReadBacklog, RemoveFromBacklog, RetryDeadLetters, SeenEntry};
+use rookery_query::backlogs::{FindBacklog, ReadBacklog, RemoveFromBacklog, SeenEntry, SeenMessage};
 use rookery_shard::worker_api::ClientsAsked;
 use rookery_shard::{Backlog, Removal};
 
 use super::parts::{Owner, Place, ask};
-use crate::api::parse::{BrokerRef, name_in};
+use super::retry;
+use crate::api::parse::BrokerRef;
 use crate::api::{Access, ApiError, ApiErrorKind, ApiResult, Call, Caller, Writer, rfc3339};
 use crate::resources::messages::actions::from_packet;
 
@@ -23,7 +24,7 @@ pub const MAX_MESSAGES: usize = 1000;
 /// Messages in a page, unless the caller says otherwise.
 const USUAL_MESSAGES: usize = 100;
 /// A page ends with the message that brings it to so many bytes. Whole payloads count, because the leader reads them.
-const PAGE_BYTES: usize = 1 << 20;
+pub(super) const PAGE_BYTES: usize = 1 << 20;
 /// Bytes of each payload in a page, unless the caller says otherwise.
 const USUAL_PAYLOAD_BYTES: u32 = 256;
 /// How often a removal tries to disconnect the reader of the backlog, and the pause after each try.
@@ -31,17 +32,14 @@ const DISCONNECT_TRIES: usize = 4;
 const DISCONNECT_PAUSE: Duration = Duration::from_millis(250);
 
 /// Positions, by the index of their part and their queue.
-type Selection = BTreeMap<(usize, QueueId), Vec<Range<u64>>>;
+pub(super) type Selection = BTreeMap<(usize, QueueId), Vec<Range<u64>>>;
 
 pub async fn list(call: Call, r: admin::ListBacklogRequest) -> ApiResult<admin::ListBacklogReply> {
     let of = BrokerRef::parse(&r.namespace, &r.broker)?;
     let owner = Owner::parse(&r.kind, &r.name)?;
     let caller = call.read(Access::VIEWER).await?;
     let parts = owner.parts(&caller, &of)?;
-    let after = Place::parse(&r.after, parts.len());
-    if after.is_none() && !r.after.is_empty() {
-        return Err(ApiError::invalid("after must be the `next` of a response"));
-    }
+    let after = position_after(&r.after, &parts)?;
     let heads = heads(&caller, &owner, &parts).await?;
     let ends = heads.iter().map(|(&part, head)| Place { part, queue: head.queue, position: head.next }.to_string());
     let mut reply = admin::ListBacklogReply {
@@ -125,7 +123,7 @@ pub async fn purge(call: Call, r: admin::PurgeBacklogRequest) -> ApiResult<Remov
 
 pub async fn retry(call: Call, r: admin::RetryDeadLettersRequest) -> ApiResult<admin::RetryDeadLettersReply> {
     let of = BrokerRef::parse(&r.namespace, &r.broker)?;
-    let owner = Owner::DeadLetters(name_in("name", &r.name)?);
+    let owner = Owner::parse(&r.kind, &r.name)?;
     let which = if r.ids.is_empty() { format!("end={}", r.end) } else { listed(&r.ids) };
     let about = |it: &Caller| it.about_broker(&of).with(&owner).with(which);
     let caller = call.change(Access::USER, "retry dead letters", &r.request_id, about).await?;
@@ -135,21 +133,12 @@ pub async fn retry(call: Call, r: admin::RetryDeadLettersRequest) -> ApiResult<a
         (true, false) => select_before(&r.end, &parts)?,
         _ => return Err(ApiError::invalid("give either ids or end")),
     };
+    let after = position_after(&r.after, &parts)?;
     caller.note_intent().await?;
-    let retries = selection.into_iter().map(|((part, queue), positions)| {
-        ask(&caller, &parts[part], RetryDeadLetters { partition: parts[part].key().clone(), queue, positions })
-    });
-    let mut reply = admin::RetryDeadLettersReply::default();
-    for retried in join_all(retries).await {
-        let Some(retried) = retried else {
-            let message = format!("{}; some may have been sent back: repeat the request", no_leader(&owner).message);
-            return Err(ApiError::new(ApiErrorKind::Unknown, message));
-        };
-        reply.retried += retried.moved;
-        reply.remaining += retried.remaining;
-        reply.full |= retried.is_full;
+    match owner {
+        Owner::DeadLetters(_) => retry::jobs(&caller, &owner, &parts, selection).await,
+        _ => retry::messages(&caller, &owner, &parts, selection, after).await,
     }
-    Ok(reply)
 }
 
 /// The queue of each part that has one, by the index of the part.
@@ -167,8 +156,16 @@ async fn heads(caller: &Caller, owner: &Owner, parts: &[Backlog]) -> ApiResult<B
     Ok(heads)
 }
 
-fn no_leader(owner: &Owner) -> ApiError {
+pub(super) fn no_leader(owner: &Owner) -> ApiError {
     ApiError::unavailable(format!("a shard with messages of {owner} has no leader that responds"))
+}
+
+/// `None` for the beginning.
+fn position_after(text: &str, parts: &[Backlog]) -> ApiResult<Option<Place>> {
+    match Place::parse(text, parts.len()) {
+        None if !text.is_empty() => Err(ApiError::invalid("after must be the `next` of a response")),
+        place => Ok(place),
+    }
 }
 
 fn message_id(text: &str, parts: &[Backlog]) -> ApiResult<Place> {
@@ -227,7 +224,11 @@ async fn remove_selected(
     Ok(reply)
 }
 
-async fn remove_from_part(caller: &Writer, owner: &Owner, removal: Removal) -> ApiResult<RemoveFromBacklogReply> {
+pub(super) async fn remove_from_part(
+    caller: &Writer,
+    owner: &Owner,
+    removal: Removal,
+) -> ApiResult<RemoveFromBacklogReply> {
     let part = removal.backlog.clone();
     let Some(removed) = ask(caller, &part, RemoveFromBacklog(removal)).await else {
         if matches!(part, Backlog::Session(_)) {
@@ -276,17 +277,17 @@ async fn kick(caller: &Caller, session: &Backlog) -> bool {
 fn message(caller: &Caller, owner: &Owner, place: Place, entry: SeenEntry) -> BacklogMessage {
     let id = place.to_string();
     let Some(seen) = entry.message else { return BacklogMessage { id, ..<_>::default() } };
-    let mut publish = Publish { topic: seen.topic, retain: seen.retain, ..Publish::default() };
-    if !caller.is_viewer() {
-        publish.payload = seen.payload;
-        publish.properties = MessageProperties::from_forwardable(&seen.properties).unwrap_or_default();
+    let SeenMessage { qos, payload_bytes, queued_at, expires_at, .. } = seen;
+    let mut publish = seen.into_packet();
+    if caller.is_viewer() {
+        publish = Publish { topic: publish.topic, retain: publish.retain, ..Publish::default() };
     }
     BacklogMessage {
         id,
-        message: Some(admin::Message { qos: seen.qos.into(), ..from_packet(publish) }),
-        bytes: seen.payload_bytes,
-        queued_on: rfc3339(seen.queued_at),
-        expires_on: seen.expires_at.map(rfc3339).unwrap_or_default(),
+        message: Some(admin::Message { qos: qos.into(), ..from_packet(publish) }),
+        bytes: payload_bytes,
+        queued_on: rfc3339(queued_at),
+        expires_on: expires_at.map(rfc3339).unwrap_or_default(),
         deliveries: matches!(owner, Owner::Queue(_)).then_some(entry.deliveries),
     }
 }

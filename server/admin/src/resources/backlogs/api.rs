@@ -42,10 +42,12 @@ view!(admin::RemoveFromBacklogReply, |it| {
 view!(admin::RetryDeadLettersReply, |it| {
     /// How many dead letters this request has sent back.
     retried,
-    /// How many of the selected ones are left. Repeat the request while it sends any back.
-    remaining,
-    /// Whether a partition had no room for the rest.
-    full,
+    /// How many selected messages it could not send back. They stay in the backlog.
+    kept,
+    /// The reason for the first of those.
+    reason,
+    /// Unless this is empty, repeat the request with it as `after`.
+    next,
 });
 
 const KIND: Field = path("kind", Kind::Word(KINDS), "What the backlog belongs to.");
@@ -84,9 +86,10 @@ pub fn register(catalog: &mut Catalog) {
         POST BROKER_PATH "/backlogs/{kind}/{name}/purge", purgeBacklog: purge(PurgeBacklogRequest {
             namespace: NAMESPACE, broker: BROKER, kind: KIND, name: NAME, end: required(END),
         });
-        /// Sends dead letters back to the end of their queue. Give either `ids` or `end`.
-        POST BROKER_PATH "/queues/{queue}/retry", retryDeadLetters: retry(RetryDeadLettersRequest {
-            namespace: NAMESPACE, broker: BROKER, name: path("queue", Kind::Name, "The name of a queue."), ids: IDS, end: END,
+        /// Sends dead letters back to their queue, push subscription or link. Give either `ids` or `end`.
+        POST BROKER_PATH "/backlogs/{kind}/{name}/retry", retryDeadLetters: retry(RetryDeadLettersRequest {
+            namespace: NAMESPACE, broker: BROKER, kind: KIND, name: NAME, ids: IDS, end: END,
+            after: body("after", Kind::Text, "`next` of the previous response."),
         });
     }
 }

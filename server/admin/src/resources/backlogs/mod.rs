@@ -3,5 +3,6 @@
 pub mod actions;
 pub mod api;
 mod parts;
+mod retry;
 
 pub(crate) use parts::drops_of_session;

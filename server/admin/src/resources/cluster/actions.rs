@@ -10,6 +10,7 @@ mod problems;
 mod progress;
 mod recovery;
 mod removal;
+mod slow_subscribers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -56,8 +57,13 @@ const MAX_JOIN_USES: u32 = 1000;
 pub async fn status(call: Call, _: admin::StatusRequest) -> ApiResult<admin::StatusReply> {
     let caller = call.read(OBSERVER).await?;
     let cluster = &caller.cluster;
-    let (mut reports, drops, bridges) =
-        tokio::join!(reports(&caller), drops::warnings(&caller), bridge_warnings(&caller));
+    let (mut reports, drops, mut bridges, slow) = tokio::join!(
+        reports(&caller),
+        drops::warnings(&caller),
+        bridge_warnings(&caller),
+        slow_subscribers::warnings(&caller)
+    );
+    bridges.extend(slow);
     if caller.is_viewer() {
         reports.values_mut().flatten().for_each(backlog::hide_errors);
     }

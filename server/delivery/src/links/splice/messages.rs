@@ -25,7 +25,7 @@ pub(super) struct Raw<'a> {
 /// The acknowledgement that the source of a message waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Receipt {
-    source: Side,
+    pub source: Side,
     id: PacketId,
     qos: QoS,
 }
@@ -35,6 +35,8 @@ pub struct Receipt {
 pub struct Letter {
     pub message: Publish,
     pub why: String,
+    /// The name of its source in routes. `None` if the message could not be read.
+    pub source_name: Option<String>,
     pub receipt: Receipt,
 }
 
@@ -213,7 +215,10 @@ impl Splice<'_> {
     fn set_aside(&mut self, receipt: Receipt, raw: Raw<'_>, why: String) {
         let version = self.terms[receipt.source as usize].version;
         match decode(Some(version), Sender::Server, raw.first_byte, raw.body) {
-            Ok(Packet::Publish(message)) => self.add_letter(Letter { message: *message, why, receipt }),
+            Ok(Packet::Publish(message)) => {
+                let source_name = Some(self.terms[receipt.source as usize].name.clone());
+                self.add_letter(Letter { message: *message, why, source_name, receipt });
+            }
             _ => self.on_unreadable(receipt.source, raw, raw.body, why),
         }
     }
@@ -229,7 +234,7 @@ impl Splice<'_> {
         };
         let Some((topic, receipt)) = read() else { return self.count_refused(source, "dropped", &why) };
         let message = Publish { topic, payload: Bytes::copy_from_slice(payload), ..Publish::default() };
-        self.add_letter(Letter { message, why, receipt });
+        self.add_letter(Letter { message, why, source_name: None, receipt });
     }
 
     fn add_letter(&mut self, letter: Letter) {
