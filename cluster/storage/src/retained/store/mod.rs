@@ -75,6 +75,8 @@ pub struct StoreConfig {
     /// A file is rewritten if it is larger than this, and has twice as many bytes as are needed. It also grows by at
     /// least this much between two index files.
     pub compact_least: u64,
+    /// The least time between two rounds of writes for which nobody waits. Each round costs a sync.
+    pub linger: Duration,
     /// The memory that the namespaces share for the index, bytes. Their space on disk follows from it.
     pub memory: usize,
     /// The size of the cache of messages, bytes.
@@ -89,6 +91,7 @@ impl StoreConfig {
             rng,
             by_hand: false,
             compact_least: 8 << 20,
+            linger: Duration::from_secs(2),
             memory: limits::RETAINED_NODE_BYTES,
             cache: limits::RETAINED_CACHE_BYTES,
         }
@@ -206,7 +209,7 @@ impl Store {
             while !writer.finished() {
                 match writer.turn() {
                     writer::Turn::Worked => {}
-                    writer::Turn::Idle => shared.wait(),
+                    writer::Turn::Idle => shared.wait(writer.lingers_until()),
                     writer::Turn::Refused => shared.pause(),
                 }
             }
@@ -446,10 +449,15 @@ impl Shared {
         all
     }
 
-    fn wait(&self) {
+    /// Waits for news, but not beyond `until`. It may return early.
+    fn wait(&self, until: Option<Moment>) {
         let mut queue = self.queue.lock();
-        while !queue.has_news && !queue.closing {
-            self.wake.wait(&mut queue);
+        if queue.has_news || queue.closing {
+            return;
+        }
+        match until {
+            Some(until) => _ = self.wake.wait_for(&mut queue, until.since(self.clock.now())),
+            None => self.wake.wait(&mut queue),
         }
     }
 

@@ -41,7 +41,13 @@ fn dir() -> PathBuf {
 
 /// Without a cache, so that every message must be found in the file.
 fn config(clock: &Arc<Set>) -> StoreConfig {
-    StoreConfig { by_hand: true, compact_least: 2000, cache: 0, ..StoreConfig::new(clock.clone(), Arc::new(SystemRng)) }
+    StoreConfig {
+        by_hand: true,
+        compact_least: 2000,
+        linger: Duration::ZERO,
+        cache: 0,
+        ..StoreConfig::new(clock.clone(), Arc::new(SystemRng))
+    }
 }
 
 fn open_at(disk: &MemDisk, clock: &Arc<Set>) -> Store {
@@ -625,4 +631,26 @@ fn an_identity_at_the_limit_leaves_half_as_much_to_the_others_also_after_a_resta
         assert_eq!(fill(&store, 7), 10);
         assert_eq!(fill(&store, 2), 20, "it can still replace its messages");
     }
+}
+
+#[test]
+fn records_for_which_nobody_waits_share_a_sync() {
+    let (disk, clock) = (MemDisk::new(1), Arc::<Set>::default());
+    let config = StoreConfig { linger: Duration::from_secs(2), compact_least: 1 << 20, ..config(&clock) };
+    let store = Store::open(&dir(), Arc::new(disk.clone()), config).unwrap();
+    work(&store);
+    let unawaited = |number: u64| {
+        clock.0.store(number * 100, Ordering::Release);
+        store.take(&[write(&format!("t/{number}"), number, Some("x"))], Source::Published, None, || {});
+        work(&store);
+    };
+    let before = store.stats().batches;
+    (100..200).for_each(unawaited);
+    assert_eq!(store.stats().batches - before, 5);
+    let is_durable = take(&store, write("awaited", 200, Some("x")));
+    work(&store);
+    assert!(is_durable.load(Ordering::Acquire));
+    unawaited(201);
+    store.close();
+    assert_eq!(messages(&open(&disk)).len(), 102);
 }

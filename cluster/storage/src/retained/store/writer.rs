@@ -22,6 +22,9 @@ use crate::retained::table::{CHANGES_AT_ONCE, Offsets, Stored};
 /// Approximate memory of the records of a batch, bytes.
 const BATCH_BYTES: usize = 2 << 20;
 
+/// So many bytes of unwritten records are written at once, even if nobody waits for them.
+const LINGERING_BYTES: usize = 256 << 10;
+
 /// The result of a turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Turn {
@@ -36,6 +39,10 @@ pub(super) struct Writer {
     shared: Arc<Shared>,
     file: FileState,
     round: Option<Round>,
+    /// Until then, only urgent records begin a round.
+    next_round: Moment,
+    /// Whether records wait for that time.
+    is_lingering: bool,
     job: Option<Job>,
     /// When a job last failed.
     job_failed: Option<Moment>,
@@ -110,12 +117,29 @@ impl Batch {
 
 impl Writer {
     pub(super) fn new(folder: Folder, file: FileState, config: StoreConfig, shared: Arc<Shared>) -> Self {
-        Self { config, shared, file, round: None, job: None, job_failed: None, closing: false, closed: false, folder }
+        Self {
+            config,
+            shared,
+            file,
+            round: None,
+            next_round: Moment::default(),
+            is_lingering: false,
+            job: None,
+            job_failed: None,
+            closing: false,
+            closed: false,
+            folder,
+        }
     }
 
     /// Whether the store was closed and the queue is empty.
     pub(super) fn finished(&self) -> bool {
         self.closed
+    }
+
+    /// When it needs a turn, even without news.
+    pub(super) fn lingers_until(&self) -> Option<Moment> {
+        self.is_lingering.then_some(self.next_round)
     }
 
     pub(super) fn turn(&mut self) -> Turn {
@@ -157,7 +181,11 @@ impl Writer {
         let void = (damaged || outdated).then(|| self.on_records_lost(outdated));
         let index_from = self.index_due(table.totals());
         let has_work = !queue.waiters.is_empty() || !queue.removed.is_empty() || queue.caught_up.is_some();
-        if self.round.is_none() && (has_work || table.backlog() > 0 || index_from.is_some()) {
+        let now = shared.clock.now();
+        let may_linger = if now < self.next_round && !self.closing { LINGERING_BYTES } else { 0 };
+        self.is_lingering = self.round.is_none() && table.backlog() > 0;
+        if self.round.is_none() && (has_work || table.backlog() > may_linger || index_from.is_some()) {
+            (self.next_round, self.is_lingering) = (now + self.config.linger, false);
             table.begin_round();
             self.round = Some(Round {
                 removed: std::mem::take(&mut queue.removed),
