@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use rookery_base::ids::BrokerId;
+use rookery_base::ids::{BrokerId, ClientId};
 
-use super::core::{Limited, Quota, Tally};
+use super::core::{Quota, Tally};
 
 /// The counts of a node, shared by all clones. The lock is held for a look-up.
 #[derive(Clone, Debug, Default)]
@@ -15,16 +15,24 @@ impl SharedQuota {
     /// How many subscribers each of the broker's `filters` has on this node.
     pub fn subscribers(&self, broker: BrokerId, filters: &[Arc<str>]) -> Vec<u32> {
         let tally = self.0.lock();
-        filters.iter().map(|filter| tally.taken(&Limited::Subscriber(broker, filter.clone()))).collect()
+        filters.iter().map(|filter| tally.subscribers(broker, filter.clone())).collect()
     }
 }
 
 impl Quota for SharedQuota {
-    fn take(&mut self, limited: Limited, most: u32) -> Option<u32> {
-        self.0.lock().take(limited, most)
+    fn take_connection(&mut self, broker: BrokerId, client: &ClientId, most: u32) -> bool {
+        self.0.lock().take_connection(broker, client, most)
     }
 
-    fn give(&mut self, limited: &Limited) {
-        self.0.lock().give(limited);
+    fn give_connection(&mut self, broker: BrokerId, client: &ClientId) {
+        self.0.lock().give_connection(broker, client);
+    }
+
+    fn take_subscriber(&mut self, broker: BrokerId, filter: Arc<str>, most: u32) -> Option<u32> {
+        self.0.lock().take_subscriber(broker, filter, most)
+    }
+
+    fn give_subscriber(&mut self, broker: BrokerId, filter: Arc<str>) {
+        self.0.lock().give_subscriber(broker, filter);
     }
 }

@@ -30,6 +30,8 @@ const NO_SESSION_MEMORY: Ending = Ending::with(
     ReasonCode::QUOTA_EXCEEDED,
     "the broker's sessions have used up their share of this node's limits.session_mib",
 );
+const TOO_MANY_CONNECTIONS: Ending =
+    Ending::with(ReasonCode::QUOTA_EXCEEDED, "the broker has reached its limit of connections on this node");
 const WILL_DROPPED: Ending = Ending::with(
     ReasonCode::NOT_AUTHORIZED,
     "the topic of the will is forbidden, so the client is served without a will",
@@ -138,9 +140,17 @@ impl Core {
         if is_will_dropped {
             self.note_refused_connect(key, Some(broker), &client, WILL_DROPPED);
         }
-        if !self.tenants.may_keep(broker, more_for_will(&self.clients, &admitted, will_bytes)) {
-            self.note_refused_connect(key, Some(admitted.broker), &admitted.client, NO_MEMORY);
-            return self.fault(key, Fault::Refuse(NO_MEMORY, version), out);
+        // The connection is counted before its claim, which ends the client's connection at any node.
+        let refusal = if !self.tenants.may_keep(broker, more_for_will(&self.clients, &admitted, will_bytes)) {
+            Some(NO_MEMORY)
+        } else if !self.tenants.take_connection(broker, &client, admitted.settings.connections) {
+            Some(TOO_MANY_CONNECTIONS)
+        } else {
+            None
+        };
+        if let Some(ending) = refusal {
+            self.note_refused_connect(key, Some(broker), &client, ending);
+            return self.fault(key, Fault::Refuse(ending, version), out);
         }
         let Some(nonce) = self.clients.claim(now, key, self.worker, admitted, will_bytes, watched.is_some()) else {
             return self.stats.impossible("a claim for a connect that was not checked");
@@ -230,11 +240,6 @@ impl Core {
             Some(NO_MEMORY)
         } else if !self.may_store_session(admitted, grant, will_bytes) {
             Some(NO_SESSION_MEMORY)
-        } else if !self.tenants.take_connection(admitted.broker, admitted.settings.connections) {
-            Some(Ending::with(
-                ReasonCode::QUOTA_EXCEEDED,
-                "the broker has reached its limit of connections on this node",
-            ))
         } else {
             None
         };
@@ -300,7 +305,8 @@ impl Core {
 
     /// Refuses the CONNECT of a client that waits for its claim. Does nothing if the client is served already, or gone.
     fn refuse_claimed(&mut self, key: ConnKey, ending: Ending, out: &mut Vec<Effect>) {
-        if self.clients.claiming(key).is_some() {
+        if let Some(admitted) = self.clients.claiming(key) {
+            self.tenants.give_connection(admitted.broker, &admitted.client);
             self.note_last_refusal(key, ending);
         }
         if let Some(version) = self.clients.unclaim(key) {

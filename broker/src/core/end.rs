@@ -174,7 +174,10 @@ impl Core {
         self.gates.cancel_requests(self.clock, key);
         match self.clients.retire(key, flush_first) {
             Remains::Nothing => {}
-            Remains::Claim(broker, client, nonce) => out.push(Effect::Abandon { broker, client, nonce }),
+            Remains::Claim(broker, client, nonce) => {
+                self.tenants.give_connection(broker, &client);
+                out.push(Effect::Abandon { broker, client, nonce });
+            }
             Remains::Client(client, buffered) => self.retire_client(key, client, buffered, after, farewell, out),
             Remains::Resuming(resuming, buffered) => {
                 let (_, client) = resuming.into_parts();
@@ -228,7 +231,7 @@ impl Core {
         self.tenants[tenant].connection_ended(buffered);
         self.tenants.uncount_session(tenant, client.kept_bytes());
         if client.leave_connection_limit() {
-            self.tenants.give_connection(client.broker());
+            self.tenants.give_connection(client.broker(), client.id());
         }
         self.forget_subscriptions(key, &client, out);
         self.redeliver_all(client);

@@ -20,7 +20,7 @@ impl Core {
             return false;
         }
         if client.leave_connection_limit() {
-            self.tenants.give_connection(broker);
+            self.tenants.give_connection(broker, client.id());
         }
         self.gates.wait(now, GateId::Disconnects, broker, Waiting::Connection(key));
         self.clients.block(key, FOR_END);

@@ -17,7 +17,7 @@ use std::mem;
 use std::ops::{Index, IndexMut};
 use std::sync::Arc;
 
-use rookery_base::ids::BrokerId;
+use rookery_base::ids::{BrokerId, ClientId};
 use rookery_base::topics::ShareStrategy;
 use rookery_shard::footprint;
 use rookery_shard::worker_api::Owner;
@@ -29,7 +29,7 @@ pub use self::groups::{GroupId, Member};
 pub use self::kept_bytes::{MemoryBudget, of_consumers, of_session, of_will};
 pub use self::matches::{Matches, Receiver};
 pub use self::options::Options;
-pub use self::quota::{Limited, Quota, Tally};
+pub use self::quota::{Quota, Tally};
 pub use self::tenant::{DROPPED, Interest, SYS, Tenant, is_shared};
 use super::keys::{RouteIndex, TenantIndex};
 use crate::mqtt::session::{Settings, Undelivered};
@@ -341,25 +341,25 @@ impl Tenants {
         }
     }
 
-    /// Counts a new connection of `broker` on the node; `false` if there are `most` already (0: no limit).
+    /// See [`Quota::take_connection`].
     #[must_use]
-    pub fn take_connection(&mut self, broker: BrokerId, most: u32) -> bool {
-        self.quota.take(Limited::Connection(broker), most).is_some()
+    pub fn take_connection(&mut self, broker: BrokerId, client: &ClientId, most: u32) -> bool {
+        self.quota.take_connection(broker, client, most)
     }
 
     /// Takes a connection out of the count.
-    pub fn give_connection(&mut self, broker: BrokerId) {
-        self.quota.give(&Limited::Connection(broker));
+    pub fn give_connection(&mut self, broker: BrokerId, client: &ClientId) {
+        self.quota.give_connection(broker, client);
     }
 
     /// Counts a new subscriber of the filter on the node. Returns the new number; `None` if there are `most` already
     /// (0: no limit).
     pub fn take_subscriber(&mut self, broker: BrokerId, filter: Arc<str>, most: u32) -> Option<u32> {
-        self.quota.take(Limited::Subscriber(broker, filter), most)
+        self.quota.take_subscriber(broker, filter, most)
     }
 
     /// Takes a subscriber out of the count.
     pub fn give_subscriber(&mut self, broker: BrokerId, filter: Arc<str>) {
-        self.quota.give(&Limited::Subscriber(broker, filter));
+        self.quota.give_subscriber(broker, filter);
     }
 }

@@ -4,51 +4,75 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use rookery_base::ids::BrokerId;
+use rookery_base::ids::{BrokerId, ClientId};
 
-/// Something whose number on a node is limited.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Limited {
-    /// A connection of the broker.
-    Connection(BrokerId),
-    /// A subscriber of this filter of the broker, as the client sent it.
-    Subscriber(BrokerId, Arc<str>),
-}
-
-/// The counts of a node. All calls are short.
+/// The counts of a node. All calls are short. A limit `most` of 0 is no limit.
 pub trait Quota: Send + std::fmt::Debug {
-    /// Counts one more, unless there are `most` already (0: no limit). Returns the new number.
-    fn take(&mut self, limited: Limited, most: u32) -> Option<u32>;
-    /// Counts one less.
-    fn give(&mut self, limited: &Limited);
+    /// Counts a connection, unless the broker has `most` other clients. Connections with the same client ID count as one,
+    /// because the newer one replaces the older one.
+    fn take_connection(&mut self, broker: BrokerId, client: &ClientId, most: u32) -> bool;
+    fn give_connection(&mut self, broker: BrokerId, client: &ClientId);
+    /// Counts a subscriber of the filter as the client sent it, unless there are `most` already. Returns the new number.
+    fn take_subscriber(&mut self, broker: BrokerId, filter: Arc<str>, most: u32) -> Option<u32>;
+    fn give_subscriber(&mut self, broker: BrokerId, filter: Arc<str>);
 }
 
 /// The counts themselves. Their number is bounded by connections and subscriptions.
 #[derive(Debug, Default)]
-pub struct Tally(BTreeMap<Limited, u32>);
+pub struct Tally {
+    connections: BTreeMap<BrokerId, BTreeMap<ClientId, u32>>,
+    subscribers: BTreeMap<(BrokerId, Arc<str>), u32>,
+}
 
 impl Tally {
-    /// The current number.
-    pub fn taken(&self, limited: &Limited) -> u32 {
-        self.0.get(limited).copied().unwrap_or(0)
+    /// How many subscribers the filter has.
+    pub fn subscribers(&self, broker: BrokerId, filter: Arc<str>) -> u32 {
+        self.subscribers.get(&(broker, filter)).copied().unwrap_or(0)
+    }
+}
+
+fn has_room(taken: usize, most: u32) -> bool {
+    most == 0 || taken < most as usize
+}
+
+fn count_down<K: Ord>(counts: &mut BTreeMap<K, u32>, key: &K) {
+    if let Some(count) = counts.get_mut(key) {
+        *count -= 1;
+        if *count == 0 {
+            counts.remove(key);
+        }
     }
 }
 
 impl Quota for Tally {
-    fn take(&mut self, limited: Limited, most: u32) -> Option<u32> {
-        let taken = self.taken(&limited);
-        let with_it = (most == 0 || taken < most).then(|| taken.saturating_add(1))?;
-        self.0.insert(limited, with_it);
-        Some(with_it)
+    fn take_connection(&mut self, broker: BrokerId, client: &ClientId, most: u32) -> bool {
+        let clients = self.connections.entry(broker).or_default();
+        let is_taken = has_room(clients.len(), most) || clients.contains_key(client);
+        if is_taken {
+            *clients.entry(client.clone()).or_default() += 1;
+        }
+        is_taken
     }
 
-    fn give(&mut self, limited: &Limited) {
-        if let Some(taken) = self.0.get_mut(limited) {
-            *taken -= 1;
-            if *taken == 0 {
-                self.0.remove(limited);
+    fn give_connection(&mut self, broker: BrokerId, client: &ClientId) {
+        if let Some(clients) = self.connections.get_mut(&broker) {
+            count_down(clients, client);
+            if clients.is_empty() {
+                self.connections.remove(&broker);
             }
         }
+    }
+
+    fn take_subscriber(&mut self, broker: BrokerId, filter: Arc<str>, most: u32) -> Option<u32> {
+        let taken = self.subscribers.entry((broker, filter)).or_default();
+        has_room(*taken as usize, most).then(|| {
+            *taken += 1;
+            *taken
+        })
+    }
+
+    fn give_subscriber(&mut self, broker: BrokerId, filter: Arc<str>) {
+        count_down(&mut self.subscribers, &(broker, filter));
     }
 }
 
@@ -57,19 +81,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn so_many_and_no_more() {
+    fn so_many_subscribers_and_no_more() {
         let mut tally = Tally::default();
-        let one = || Limited::Subscriber(BrokerId(1), "a".into());
-        assert_eq!([2, 2, 2].map(|most| tally.take(one(), most)), [Some(1), Some(2), None]);
-        assert_eq!(tally.take(Limited::Subscriber(BrokerId(1), "b".into()), 1), Some(1));
-        assert_eq!(tally.take(Limited::Subscriber(BrokerId(2), "a".into()), 1), Some(1));
-        assert_eq!(tally.take(one(), 0), Some(3), "0 is no limit");
-        assert_eq!(tally.taken(&one()), 3);
-        for _ in 0..3 {
-            tally.give(&one());
+        assert_eq!(
+            [2, 2, 2].map(|most| tally.take_subscriber(BrokerId(1), "a".into(), most)),
+            [Some(1), Some(2), None]
+        );
+        assert_eq!(tally.take_subscriber(BrokerId(1), "b".into(), 1), Some(1));
+        assert_eq!(tally.take_subscriber(BrokerId(2), "a".into(), 1), Some(1));
+        assert_eq!(tally.take_subscriber(BrokerId(1), "a".into(), 0), Some(3), "0 is no limit");
+        assert_eq!(tally.subscribers(BrokerId(1), "a".into()), 3);
+        for _ in 0..4 {
+            tally.give_subscriber(BrokerId(1), "a".into());
         }
-        tally.give(&one());
-        assert_eq!(tally.take(one(), 1), Some(1));
-        assert_eq!(tally.0.len(), 3, "nothing is kept of what nobody holds");
+        assert_eq!(tally.subscribers.len(), 2, "nothing is kept of what nobody holds");
+    }
+
+    #[test]
+    fn the_connections_of_one_client_count_as_one_until_the_last_ends() {
+        let mut tally = Tally::default();
+        let taken = ["a", "b", "a"].map(|client| tally.take_connection(BrokerId(1), &client.into(), 1));
+        assert_eq!(taken, [true, false, true]);
+        tally.give_connection(BrokerId(1), &"a".into());
+        assert!(!tally.take_connection(BrokerId(1), &"b".into(), 1));
+        tally.give_connection(BrokerId(1), &"a".into());
+        assert!(tally.connections.is_empty());
     }
 }

@@ -231,7 +231,10 @@ fn a_lost_connection_gives_up_its_place_at_once_and_only_once() {
         let mut admitted = Vec::new();
         for client in (0..21).map(|n| format!("{prefix}{n}")) {
             let limited = Admitted { settings: settings.clone(), ..World::admitted(&client) };
-            let (conn, _) = w.connecting_as(limited, Connect::new(Version::V5, &client));
+            let conn = w.open();
+            w.packet(conn, Version::V5, &Packet::Connect(Box::new(Connect::new(Version::V5, &client))));
+            let effects = w.step(Input::Authenticated { conn, result: Ok(limited) });
+            w.settle(effects);
             if !w.core.closing(conn) {
                 admitted.push(conn);
             }

@@ -74,7 +74,7 @@ fn a_resumption_that_fails_leaves_the_session_as_it_is() {
         );
         assert_eq!(got(&mut w, conn), ["refused 0x88"]);
         assert_eq!(w.core.tenants.len(), 0);
-        assert!(w.core.tenants.take_connection(B, 1), "the connection does not count any more");
+        assert!(w.core.tenants.take_connection(B, &"other".into(), 1), "the connection does not count any more");
     }
 }
 

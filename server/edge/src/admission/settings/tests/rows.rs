@@ -192,6 +192,19 @@ fn connections_per_node() {
 }
 
 #[test]
+fn a_full_node_claims_no_client_id_but_lets_its_own_clients_reconnect() {
+    let mut w = World::with(&[("connections_per_node", 1)]);
+    let first = w.v5("a");
+    w.v5("a");
+    w.ended(first, ReasonCode::SESSION_TAKEN_OVER);
+    let conn = w.rig.open();
+    w.send(conn, Version::V5, Packet::Connect(Box::new(Connect::new(Version::V5, "b"))));
+    let admitted = Admitted::new(B, "b".into(), Principal::Token("k".into()), Arc::new(settings(&w.limits)));
+    let effects = w.rig.step(Input::Authenticated { conn, result: Ok(admitted) });
+    assert!(matches!(effects[..], [Effect::Close { .. }]), "a claim would end b's connection elsewhere: {effects:?}");
+}
+
+#[test]
 fn subscriptions_per_client() {
     for (limit, granted) in [(2, 2), (0, 1001)] {
         let mut w = World::with(&[("subscriptions_per_client", limit)]);
