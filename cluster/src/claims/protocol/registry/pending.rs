@@ -13,13 +13,16 @@ use rookery_shard::{ClaimKey, Claimant, Outcome, Proposal, Refusal, Ticket, Will
 use tracing::{debug, error};
 
 use super::actions::abandon;
-use super::{Action, Claim, Connection, GivenUp, MIN_PENDING, Purpose, Registry, Request};
+use super::{Action, Claim, Connection, GivenUp, MIN_PENDING, Purpose, REST, Registry, Request};
 use crate::claims::protocol::stream::{Answer, Urgency};
 
 /// Pause before a claim is proposed again that the shard did not take.
 const RETRY: Duration = Duration::from_millis(50);
 /// Pause before a claim is proposed again that waits in the shard. The notice of its grant may be lost.
 const REPEAT: Duration = Duration::from_millis(1000);
+/// Pauses before a claim is proposed again whose client ID has another owner. That owner may have just disconnected, and
+/// its release may still rest at another node, or be on its way.
+const OWNER_PAUSES: [Duration; 3] = [Duration::from_millis(20), Duration::from_millis(100), REST.saturating_mul(2)];
 /// A claim is late if it waits this long for its grant. A late grant shows that the node has a backlog but is making
 /// progress. The timeouts of other claims are then put off by the same duration. Refused clients would only queue
 /// again.
@@ -48,6 +51,8 @@ pub struct PendingClaim {
     /// Whether the shard has answered that it waits.
     in_shard: bool,
     ownership: Ownership,
+    /// How many of [`OWNER_PAUSES`] it has used.
+    owner_pauses: u8,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,6 +80,7 @@ impl PendingClaim {
             phase: Phase::Proposed(None),
             in_shard: false,
             ownership,
+            owner_pauses: 0,
         }
     }
 
@@ -143,6 +149,17 @@ impl Registry {
         Vec::from_iter(self.propose_claim(by))
     }
 
+    /// The shard has refused the claim of `by`, because another identity has the client ID.
+    fn await_other_owner(&mut self, now: Moment, by: Claimant) -> Vec<Action> {
+        let Some(claim) = self.pending_claim(by) else { return Vec::new() };
+        let Some(pause) = OWNER_PAUSES.get(usize::from(claim.owner_pauses)) else {
+            return self.refuse(by, ClaimRefusal::OtherOwner);
+        };
+        claim.owner_pauses += 1;
+        self.set_phase(by, Phase::Waiting(now + *pause));
+        Vec::new()
+    }
+
     /// The claim of `by` is in the stream to `group`.
     pub fn queued(&mut self, by: Claimant, group: GroupId, ticket: Ticket) {
         if let Some(PendingClaim { phase: Phase::Proposed(proposal), .. }) = self.pending_claim(by) {
@@ -163,6 +180,7 @@ impl Registry {
                 }
                 return self.granted(now, key, by, epoch, Some(session));
             }
+            Ok(Outcome::Refused(Refusal::OtherOwner)) => return self.await_other_owner(now, by),
             Ok(Outcome::Refused(why)) => {
                 self.stats.sessions_refused += u64::from(why == Refusal::QuotaExceeded);
                 return self.refuse(by, why.into());

@@ -60,6 +60,21 @@ fn a_waiting_claim_is_repeated_until_it_times_out() {
     assert_eq!((registry.counts(), registry.stats().timed_out, registry.timer()), ((0, 0), 1, None));
 }
 
+#[test]
+fn a_claim_outwaits_the_release_of_another_owner_and_is_then_refused() {
+    let (mut registry, mut now) = (claimed(), at(0));
+    let refusal = loop {
+        let answer = Ok(Outcome::Refused(Refusal::OtherOwner));
+        if let Some(action) = without_timers(registry.answered(now, Purpose::Claim(key(), by(1)), answer)).pop() {
+            break action;
+        }
+        now = registry.timer().unwrap();
+        assert!(proposes_claim(&without_timers(registry.on_timer(now))));
+    };
+    assert_eq!(refusal, post_refusal(key(), Nonce(1), WorkerId(0), ClaimRefusal::OtherOwner));
+    assert!(now.since(at(0)) > REST + crate::claims::protocol::stream::LINGER);
+}
+
 /// Claims 1 to `count` for as many client IDs, all made at 0.
 fn storm(count: u64) -> (Registry, impl Fn(&mut Registry, u64, u64)) {
     let key = |nonce| ClaimKey { client: format!("c{nonce}").into(), ..key() };
