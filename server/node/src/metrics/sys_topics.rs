@@ -9,6 +9,7 @@ use rookery_base::ids::{BrokerId, NodeId, WorkerId};
 use rookery_broker::core::{Bulletin, Facts, Figures, Overview, Watched};
 use rookery_metadata::Metadata;
 use rookery_storage::retained::store::Store;
+use tokio::sync::Notify;
 
 /// One for each worker; the clones share their data. The lock is held only for a look-up.
 #[derive(Clone)]
@@ -21,6 +22,8 @@ pub struct NodeFigures {
     pub metadata: Metadata,
     pub store: Store,
     pub watched: Arc<Mutex<Watched>>,
+    /// Notified at each tick of a worker that has a subscriber.
+    pub demand: Arc<Notify>,
 }
 
 impl std::fmt::Debug for NodeFigures {
@@ -51,6 +54,7 @@ impl Bulletin for NodeFigures {
 
     fn watch(&mut self, broker: BrokerId, until: Moment) {
         self.watched.lock().watch(broker, until);
+        self.demand.notify_one();
     }
 
     fn watched(&mut self, now: Moment) -> Vec<BrokerId> {

@@ -38,7 +38,7 @@ use rookery_shard::worker_api::{
 use rookery_storage::retained::Time;
 use rookery_storage::retained::store::Store;
 use tokio::runtime::Handle;
-use tokio::sync::{Semaphore, oneshot, watch};
+use tokio::sync::{Notify, Semaphore, oneshot, watch};
 use tonic::Status;
 use tonic::service::Routes;
 
@@ -94,6 +94,8 @@ pub struct Parts {
     pub node: NodeId,
     pub workers: usize,
     pub sys_interval: Option<Duration>,
+    /// See [`NodeFigures::demand`].
+    pub sys_demand: Arc<Notify>,
     pub admission_delay: Duration,
     pub clock: SharedClock,
     pub consensus: SharedConsensus,
@@ -123,7 +125,9 @@ impl NodeServices {
             Claims::start(node, clock.clone(), consensus, meta, calls, lease, shards)
         };
         let (since, watched) = (clock.now(), Arc::default());
-        let figures = |interval| NodeFigures { interval, workers, node, clock, since, metadata, store, watched };
+        let demand = parts.sys_demand.clone();
+        let figures =
+            |interval| NodeFigures { interval, workers, node, clock, since, metadata, store, watched, demand };
         Arc::new(Self {
             cells,
             stats: Mutex::default(),

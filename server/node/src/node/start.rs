@@ -172,6 +172,7 @@ impl Node {
             node: files.node,
             workers: config.node.workers,
             sys_interval: config.limits.sys_interval,
+            sys_demand: Arc::default(),
             admission_delay: config.limits.admission_delay,
             clock: clock.clone(),
             consensus: consensus.clone(),

@@ -1,7 +1,6 @@
 //! Adds up the counters of all nodes for `$SYS/cluster`, for the brokers that have a subscriber to `$SYS` on this node.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use rookery_base::ids::BrokerId;
 use rookery_shard::worker_api::{ClientsAsked, Counters, TrafficAsked};
@@ -9,14 +8,13 @@ use rookery_shard::worker_api::{ClientsAsked, Counters, TrafficAsked};
 use super::admin::Admin;
 use crate::metrics::sys_topics::NodeFigures;
 
-/// How soon a broker's first subscriber causes a query.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// A reply has a bounded number of rows, one for each broker and node.
 const BROKERS_PER_QUERY: usize = 64;
 
 pub async fn collect(admin: Arc<Admin>) {
+    let demand = admin.cells.cluster().sys_demand.clone();
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        demand.notified().await;
         for services in admin.cells.running() {
             let Some(figures) = &services.figures else { continue };
             // Twice in an interval, so that a subscriber never gets the same totals again.
