@@ -38,7 +38,7 @@ const MAX_HOPS: usize = 8;
 /// The value of a [`VIA`] that counts as a hop, but names no broker.
 const UNNAMED: &str = "-";
 /// A longer payload is identified by this many bytes and its length.
-const HASHED_BYTES: usize = 4096;
+pub const HASHED_BYTES: usize = 4096;
 
 /// Whether these are the properties of a message that a link has brought, or of a push subscription's dead letter.
 #[cold]
@@ -98,6 +98,16 @@ impl Route {
     /// Whether the message may go from the broker named `from` to the one named `to`.
     pub fn allows(&self, from: &str, to: &str) -> bool {
         self.left.len() < MAX_HOPS && self.left.iter().all(|broker| broker != from && broker != to)
+    }
+
+    /// Whether the last link has brought the message from this broker.
+    pub fn comes_from(&self, broker: &str) -> bool {
+        self.left.last().is_some_and(|last| last == broker)
+    }
+
+    /// The message begins a new way, on which it may return to the brokers that it has left.
+    pub fn clear(&mut self) {
+        self.left.clear();
     }
 
     /// Puts the route back with the broker `from`. The message has the topic for its destination.

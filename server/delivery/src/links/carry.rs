@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use rookery_base::limits::MAX_PACKET_BYTES;
+use rookery_broker::mqtt::codec::Publish;
 use rookery_edge::client::{ClientError, Duplex, Frame};
 use rookery_metadata::Side;
 use tokio::time::{MissedTickBehavior, interval};
@@ -34,6 +35,8 @@ pub trait Owner: Sync {
     fn lags(&self) -> bool;
     /// Stores rejected messages, or gives up on them.
     fn set_aside(&self, letters: Vec<Letter>) -> BoxFuture<'_, ()>;
+    /// Reads retained messages of the own broker for [`Splice::repair`]. It may leave out some.
+    fn retained(&self, topics: Vec<String>) -> BoxFuture<'_, Vec<Publish>>;
 }
 
 struct Pair<'a> {
@@ -41,13 +44,15 @@ struct Pair<'a> {
     connections: [Duplex; 2],
     /// Stores letters, and gives their receipts.
     storing: Option<BoxFuture<'a, Vec<Receipt>>>,
+    /// Reads the retained messages of conflicts.
+    reading: Option<BoxFuture<'a, Vec<Publish>>>,
 }
 
 pub async fn carry(topics: &Topics, ends: [Opened; 2], history: &mut History, owner: &impl Owner) -> End {
     let terms = ends.each_ref().map(|end| end.terms.clone());
     let mut connections = ends.map(|end| Duplex::new(end.connection));
     let splice = Splice::begin(topics, terms, history, &mut outputs(&mut connections));
-    let mut pair = Pair { splice, connections, storing: None };
+    let mut pair = Pair { splice, connections, storing: None, reading: None };
     let mut ticks = interval(TICK);
     // Otherwise the first tick would come at once.
     ticks.reset();
@@ -59,6 +64,9 @@ pub async fn carry(topics: &Topics, ends: [Opened; 2], history: &mut History, ow
         }
         let result = result.and_then(|()| pair.turn(cx));
         pair.store_letters(cx, owner);
+        if result.is_ok() {
+            pair.repair_conflicts(cx, owner);
+        }
         owner.show(&mut pair.splice);
         result.map_or_else(Poll::Ready, |()| Poll::Pending)
     })
@@ -134,6 +142,20 @@ impl<'a> Pair<'a> {
             let letters = std::mem::take(&mut self.splice.letters);
             let receipts = Vec::from_iter(letters.iter().map(|it| it.receipt));
             self.storing = Some(owner.set_aside(letters).map(|()| receipts).boxed());
+            cx.waker().wake_by_ref();
+        }
+    }
+
+    fn repair_conflicts(&mut self, cx: &mut Context<'_>, owner: &'a impl Owner) {
+        if self.reading.is_none() && self.has_room(Side::Local) {
+            let topics = self.splice.take_conflicts();
+            self.reading = (!topics.is_empty()).then(|| owner.retained(topics));
+        }
+        if let Some(reading) = &mut self.reading
+            && let Poll::Ready(messages) = reading.poll_unpin(cx)
+        {
+            self.reading = None;
+            self.splice.repair(messages, &mut outputs(&mut self.connections));
             cx.waker().wake_by_ref();
         }
     }

@@ -8,7 +8,9 @@ use rookery_base::ids::{BrokerId, ClientId};
 use rookery_base::limits::USUAL_PACKET_BYTES;
 use rookery_base::topics::{TopicRules, Variables, name_hash};
 use rookery_broker::core::{Admitted, Principal, Settings};
-use rookery_broker::mqtt::codec::{Connack, Connect, Disconnect, MAX_PACKET, Packet, QoS, ReasonCode, Version, Will};
+use rookery_broker::mqtt::codec::{
+    Connack, Connect, Disconnect, MAX_PACKET, Packet, Publish, QoS, ReasonCode, Sender, Version, Will, decode, split,
+};
 use rookery_broker::mqtt::session::LINK;
 use rookery_edge::admission::settings_of;
 use rookery_edge::auth::LinkSecrets;
@@ -17,6 +19,7 @@ use rookery_edge::local::{Local, SESSION_EXPIRY};
 use rookery_edge::outbound::CONNECT_TIMEOUT;
 use rookery_metadata::{Link, RemoteServer, Side};
 use rookery_net::BoxStream;
+use rookery_shard::worker_api::{ClientsAsked, RetainedWanted, SeenRetained, TrafficAsked};
 use tokio::time::timeout;
 
 use super::dialect::{Dialect, is_unknown, may_be_unknown};
@@ -87,6 +90,21 @@ impl Dialer {
     pub async fn waiting(&self, broker: BrokerId, client: ClientId) -> Option<u64> {
         let found = self.local.describe((broker, client)).await?;
         Some(found.clients.first().map_or(0, |it| u64::from(it.queued) + u64::from(it.unacknowledged)))
+    }
+
+    /// The retained message of a topic, or its deletion if it has none. `None` if this node cannot tell now.
+    pub async fn retained(&self, broker: BrokerId, topic: String) -> Option<Publish> {
+        let wanted = RetainedWanted { broker, filter: topic.clone(), after: None, most: 1 };
+        let asked = ClientsAsked::Traffic(TrafficAsked::Retained(wanted));
+        let (found, _) = self.context.queries.clients(vec![self.context.node], asked).await;
+        let Some(SeenRetained { packet, .. }) = found.traffic.retained?.0.pop() else {
+            return Some(Publish { topic, qos: QoS::AtLeastOnce, ..Publish::default() });
+        };
+        let frame = split(&packet, MAX_PACKET).ok()??;
+        match decode(Some(Version::V5), Sender::Server, frame.first_byte, frame.body(&packet)) {
+            Ok(Packet::Publish(message)) => Some(*message),
+            _ => None,
+        }
     }
 
     /// The client that stands for the link at `side`. `None` unless that is an existing broker of this cluster.
@@ -229,11 +247,7 @@ impl Dialer {
     fn terms(&self, link: &Link, side: Side, dialect: Dialect, connack: &Connack) -> Terms {
         let (said, version) = (&connack.properties, dialect.version());
         let own_name = said.user_properties.iter().find(|(name, _)| name == LINK).map(|(_, id)| id);
-        let name = match version {
-            // Such a server drops the names in a message. So all of them count as one, which a message leaves only once.
-            Version::V311 => "",
-            Version::V5 => own_name.or(link.server().map(|it| &it.url)).map_or("", String::as_str),
-        };
+        let name = own_name.or(link.server().map(|it| &it.url)).map_or("", String::as_str);
         let announced = said.maximum_packet_size.map_or(MAX_PACKET, |bytes| bytes.get() as usize);
         // MQTT 3.1.1 cannot announce a maximum, and servers without MQTT 5 often lack QoS 2, as NATS 2.9 does.
         let has_fallen_back = version == Version::V311 && link.server().is_some_and(|it| it.falls_back);
@@ -248,6 +262,7 @@ impl Dialer {
             max_packet: self.settings(link, side).map_or(announced, |it| it.max_packet),
             retains: said.retain_available.unwrap_or(true),
             has_subscription_ids: version == Version::V5 && said.subscription_ids_available.unwrap_or(true),
+            spare_window: 0,
         }
     }
 
@@ -280,7 +295,7 @@ impl Dialer {
         {
             tls.alpn_protocols = vec![server.alpn.clone().into_bytes()];
         }
-        upgrade(tcp, &url, tls, Some(self.read_bytes(link))).await.map_err(text)
+        upgrade(tcp, &url, tls).await.map_err(text)
     }
 }
 

@@ -6,13 +6,14 @@
 //! - [`topics`] says which messages go where, and [`subscriptions`] asks the brokers for them.
 //! - [`repeats`] finds the messages that a server sends back or sends twice.
 //! - [`trial`] finds the message at which a server closes the connection.
-//! - [`retained`] decides when retained messages are copied.
+//! - [`retained`] decides when retained messages are copied, and [`conflicts`] finds the topics that both brokers have written.
 //! - [`lag`] estimates the age of the backlog.
 //!
 //! [`runner`] keeps a link going, [`dial`] connects in a [`dialect`] that the server knows, [`carry`] serves a pair of
 //! connections, and [`dead_letters`] keeps the rejected messages.
 
 mod carry;
+mod conflicts;
 mod dead_letters;
 mod dial;
 mod dialect;

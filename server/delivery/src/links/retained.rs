@@ -2,7 +2,13 @@
 //!
 //! The backlog goes first: a copy with QoS 0 would overtake it, and an older message would then replace the copy. Then
 //! the link copies from its own broker, and last from the other one. If both copied at once, they would swap their values.
+//!
+//! If the other broker has lost the link's session, it may have lost its retained messages too. The link then copies from
+//! there first. The copy from its own broker *restores* the messages that came by the link and are missing there now.
 
+use std::collections::BTreeSet;
+
+use rookery_base::topics::name_hash;
 use rookery_broker::mqtt::codec::{Publish, QoS};
 use rookery_metadata::Side;
 
@@ -13,6 +19,8 @@ const COPY_SECONDS: u32 = 30;
 /// After so many connections have ended during a copy, the next one carries other messages for [`POSTPONED_SECONDS`] first.
 const MAX_FAILURES: u32 = 3;
 const POSTPONED_SECONDS: u32 = 60;
+/// If the other broker has so many retained messages, nothing is restored.
+const MAX_PRESENT: usize = 1 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
@@ -41,13 +49,17 @@ pub struct RetainedCopy {
     /// Whether a message of this phase has come since the last tick.
     is_active: bool,
     is_postponed: bool,
+    /// The hashes of the topics that the other broker has, if this copy restores.
+    present: Option<BTreeSet<u64>>,
 }
 
 impl RetainedCopy {
     /// `failures`: how many connections have ended during a copy since the last one was finished.
-    pub fn new(is_wanted: bool, failures: u32) -> Self {
+    pub fn new(is_wanted: bool, restores: bool, failures: u32) -> Self {
         let phase = if is_wanted { Phase::CatchingUp } else { Phase::Done };
-        Self { phase, seconds: 0, is_active: false, is_postponed: is_wanted && failures >= MAX_FAILURES }
+        // The other broker may close the connection at a message that it has published itself.
+        let present = (is_wanted && restores && failures < MAX_FAILURES).then(BTreeSet::new);
+        Self { phase, seconds: 0, is_active: false, is_postponed: is_wanted && failures >= MAX_FAILURES, present }
     }
 
     pub fn is_done(&self) -> bool {
@@ -60,6 +72,30 @@ impl RetainedCopy {
 
     pub fn is_postponed(&self) -> bool {
         self.is_postponed
+    }
+
+    /// Whether the own broker must also send the messages that came by the link.
+    pub fn is_restoring(&self) -> bool {
+        self.phase == Phase::Copying(Side::Local) && self.present.is_some()
+    }
+
+    /// The other broker has a retained message on this topic, or has deleted it.
+    pub fn note_present(&mut self, topic: &str) {
+        if let Some(present) = &mut self.present
+            && present.len() < MAX_PRESENT
+        {
+            present.insert(name_hash(topic));
+        }
+    }
+
+    /// Whether the other broker gets back its message on this topic.
+    pub fn restores(&mut self, topic: &str) -> bool {
+        let lacks = |present: &BTreeSet<u64>| present.len() < MAX_PRESENT && !present.contains(&name_hash(topic));
+        let restores = self.is_restoring() && self.present.as_ref().is_some_and(lacks);
+        if restores {
+            self.seconds = 0;
+        }
+        restores
     }
 
     pub fn note(&mut self, from: Side, message: &Publish) {
@@ -75,10 +111,10 @@ impl RetainedCopy {
         self.seconds = self.seconds.saturating_add(1);
         self.is_postponed &= self.seconds < POSTPONED_SECONDS;
         let is_quiet = !std::mem::take(&mut self.is_active) && !load.is_sending;
+        let first = if self.present.is_some() { Side::Remote } else { Side::Local };
         let (next, is_late) = match self.phase {
-            Phase::CatchingUp => (Some(Side::Local), self.seconds >= CATCH_UP_SECONDS && !load.lags),
-            Phase::Copying(Side::Local) => (Some(Side::Remote), self.seconds >= COPY_SECONDS),
-            Phase::Copying(Side::Remote) => (None, self.seconds >= COPY_SECONDS),
+            Phase::CatchingUp => (Some(first), self.seconds >= CATCH_UP_SECONDS && !load.lags),
+            Phase::Copying(side) => ((side == first).then_some(side.other()), self.seconds >= COPY_SECONDS),
             Phase::Done => return None,
         };
         if load.is_subscribing || self.is_postponed || !(is_quiet || is_late) {
@@ -86,6 +122,9 @@ impl RetainedCopy {
         }
         self.phase = next.map_or(Phase::Done, Phase::Copying);
         self.seconds = 0;
+        if self.is_done() {
+            self.present = None;
+        }
         next
     }
 }
@@ -105,7 +144,7 @@ mod tests {
     #[test]
     fn the_backlog_goes_first_then_this_broker_then_the_other() {
         let queued = Publish { qos: QoS::AtLeastOnce, ..Publish::default() };
-        let mut copy = RetainedCopy::new(true, 0);
+        let mut copy = RetainedCopy::new(true, false, 0);
         assert_eq!(seconds(&mut copy, &queued, Load { lags: true, ..Load::default() }), None);
         assert_eq!(seconds(&mut copy, &queued, Load::default()), Some((1, Side::Local)));
         let retained = Publish { retain: true, ..Publish::default() };
@@ -116,7 +155,7 @@ mod tests {
 
     #[test]
     fn a_copy_that_keeps_failing_leaves_time_for_other_messages() {
-        let mut copy = RetainedCopy::new(true, MAX_FAILURES);
+        let mut copy = RetainedCopy::new(true, true, MAX_FAILURES);
         assert_eq!(seconds(&mut copy, &Publish::default(), Load::default()), Some((POSTPONED_SECONDS, Side::Local)));
     }
 }

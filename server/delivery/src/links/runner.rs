@@ -12,13 +12,14 @@ use rookery_base::backoff::Backoff;
 use rookery_base::clock::Moment;
 use rookery_base::conditions::ENDED;
 use rookery_base::ids::{BrokerId, LinkId};
-use rookery_broker::mqtt::codec::{Packet, RetainHandling, Version};
+use rookery_broker::mqtt::codec::{Packet, Publish, RetainHandling, Version};
 use rookery_edge::local::{SESSION_EXPIRY, runner};
 use rookery_metadata::{Link, Side, State};
 use rookery_query::status::{LinkCounts, LinkProgress};
 use tokio::time::{sleep, timeout};
 
 use super::carry::{Owner, carry};
+use super::conflicts::spare_window;
 use super::dead_letters::{DeadLetters, MAX_DEAD_LETTERS};
 use super::dial::{Dialer, Opened, WINDOW, text};
 use super::dialect::Dialect;
@@ -41,6 +42,8 @@ const IDLE_TURNS: u64 = 10;
 const SUBSCRIBE_WITHIN: Duration = Duration::from_secs(30);
 /// A backlog whose oldest message has waited longer is not just the messages in flight.
 const USUAL_LAG: Duration = Duration::from_secs(2);
+/// No further retained message is read for a batch of repairs that has so many bytes.
+const REPAIR_BYTES: usize = 256 << 10;
 /// Most characters of an error. Its text may come from any server.
 const ERROR_CHARS: usize = 512;
 
@@ -155,6 +158,9 @@ impl Runner<'_> {
         let mut attempts = Attempts { history, dialect: None, renew_at: self.now() };
         loop {
             let Err(end) = self.attempt(&mut attempts).await;
+            if matches!(end, End::Outage(..) | End::Suspicious(Side::Local, _)) {
+                attempts.history.trial.on_outage();
+            }
             let (End::Outage(side, why) | End::Suspicious(side, why)) = end else { continue };
             let error = self.note_error(&format!("{}: {why}", side.name()));
             let (pause, failures) = {
@@ -166,7 +172,9 @@ impl Runner<'_> {
             if failures > 1 {
                 tracing::warn!(broker = %self.link.broker, link = %self.link.name, error, "a bridge is down; reconnecting");
             }
-            sleep(pause).await;
+            if !attempts.history.trial.is_hurried() {
+                sleep(pause).await;
+            }
         }
     }
 
@@ -190,8 +198,12 @@ impl Runner<'_> {
             attempts.history.is_new = false;
         }
         // Each broker may send as many unfinished messages as the other one takes.
-        let remote = self.resume(Side::Remote, self.dialer.window(self.link, Side::Local), attempts).await?;
-        let local = self.resume(Side::Local, attempts.history.trial.window(remote.window, WINDOW), attempts).await?;
+        let mut remote = self.resume(Side::Remote, self.dialer.window(self.link, Side::Local), attempts).await?;
+        if self.topics.is_two_way {
+            remote.terms.spare_window = spare_window(remote.window);
+        }
+        let window = attempts.history.trial.window(remote.window - remote.terms.spare_window, WINDOW);
+        let local = self.resume(Side::Local, window, attempts).await?;
         if local.terms.name == remote.terms.name {
             return Err(End::Outage(Side::Remote, "it has the ID of the bridge's own broker".to_owned()));
         }
@@ -212,6 +224,7 @@ impl Runner<'_> {
         let Attempts { history, dialect, .. } = attempts;
         let opened =
             self.dialer.resume(self.link, side, window, dialect).await.map_err(|why| End::Outage(side, why))?;
+        history.has_lost_session |= side == Side::Remote && !opened.terms.had_session;
         history.is_stale[side.other() as usize] |= !opened.terms.had_session;
         if !opened.terms.had_session && history.dequeued[side as usize] > 0 {
             let error =
@@ -251,6 +264,20 @@ impl Runner<'_> {
             let error = self.note_error(&format!("a rejected message was dropped, because it cannot be kept: {why}"));
             tracing::warn!(broker = %self.link.broker, link = %self.link.name, error, "a bridge has dropped a message");
         }
+    }
+
+    async fn retained(&self, topics: Vec<String>) -> Vec<Publish> {
+        let mut messages = Vec::new();
+        let mut bytes = 0;
+        for topic in topics {
+            let Some(message) = self.dialer.retained(self.link.broker, topic).await else { break };
+            bytes += message.payload.len();
+            messages.push(message);
+            if bytes >= REPAIR_BYTES {
+                break;
+            }
+        }
+        messages
     }
 
     /// Counts the dead letters while there are some, and keeps their session from expiring.
@@ -330,5 +357,9 @@ impl Owner for Connected<'_> {
 
     fn set_aside(&self, letters: Vec<Letter>) -> BoxFuture<'_, ()> {
         self.runner.set_aside(letters).boxed()
+    }
+
+    fn retained(&self, topics: Vec<String>) -> BoxFuture<'_, Vec<Publish>> {
+        self.runner.retained(topics).boxed()
     }
 }

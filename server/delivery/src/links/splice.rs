@@ -4,6 +4,7 @@
 //! each handshake, so a link that begins again, at any node, needs no memory of it.
 
 mod messages;
+mod own;
 #[cfg(test)]
 pub mod tests;
 
@@ -11,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::BytesMut;
 use rookery_broker::mqtt::codec::{
-    Ack, Packet, PacketId, Publish, QoS, ReasonCode, RetainHandling, Sender, Version, decode, encode,
+    Ack, Packet, PacketId, QoS, ReasonCode, RetainHandling, Sender, Version, decode, encode,
 };
 use rookery_metadata::Side;
 use rookery_query::status::LinkCounts;
@@ -19,6 +20,7 @@ use rookery_shard::worker_api::cut;
 
 pub use self::messages::{Letter, Receipt};
 use self::messages::{Raw, Sent};
+use super::conflicts::{Conflicts, Delays};
 use super::repeats::{Echoes, Overlaps};
 use super::retained::{Load, RetainedCopy};
 use super::subscriptions::Subscriptions;
@@ -51,6 +53,15 @@ pub struct Terms {
     pub max_packet: usize,
     pub retains: bool,
     pub has_subscription_ids: bool,
+    /// How many unfinished messages it takes beyond those that the other side may send.
+    pub spare_window: u16,
+}
+
+impl Terms {
+    /// Whether only the messages that a SUBSCRIBE brings have RETAIN.
+    fn clears_retain(&self) -> bool {
+        self.version == Version::V311 && !self.has_bridge_bit
+    }
 }
 
 /// Why the link closes both connections. Closing them loses no queued message.
@@ -76,12 +87,15 @@ pub struct History {
     pub is_stale: [bool; 2],
     /// Whether the link is so new that a session at its server can only be that of an earlier link.
     pub is_new: bool,
+    /// Whether the other broker has lost the link's session since the last copy of retained messages.
+    pub has_lost_session: bool,
     /// Why the last message was rejected.
     pub refusal: Option<String>,
     pub trial: Trial,
     /// Messages from this side that are set aside when they come again, with the reason.
     rejected: [BTreeMap<PacketId, (Shape, String)>; 2],
     echoes: Echoes,
+    conflicts: Conflicts,
     /// See [`RetainedCopy::new`].
     copy_failures: u32,
 }
@@ -106,6 +120,8 @@ struct Flow {
     sent: BTreeMap<PacketId, Sent>,
     /// How many messages have come.
     count: u64,
+    /// The same at the last tick.
+    count_at_tick: u64,
     /// The size of the packets in `sent`.
     kept_bytes: usize,
     /// The PUBRELs whose PUBCOMP is passed on.
@@ -127,6 +143,10 @@ pub struct Splice<'a> {
     /// The retained messages that a server of MQTT 3.1.1 sends back when the link copies from there.
     copied: Echoes,
     overlaps: Overlaps,
+    /// The topics of the repairs that wait for their PUBACK.
+    repairs: BTreeMap<PacketId, String>,
+    /// [`History::dequeued`] of the other broker at the last tick.
+    dequeued_at_tick: u64,
     /// Whether the other broker has answered a ping since the last tick, and how often since it answered anything else.
     has_pong: bool,
     ignored_pings: u32,
@@ -164,16 +184,24 @@ impl<'a> Splice<'a> {
     /// Both brokers have sent their CONNACK.
     pub fn begin(topics: &'a Topics, terms: [Terms; 2], history: &'a mut History, out: &mut Outputs<'_>) -> Self {
         history.trial.begin_connection();
+        if topics.is_two_way {
+            history.conflicts.begin_connection();
+        } else {
+            history.conflicts = Conflicts::default();
+        }
         // With the bridge bit, the link cannot tell a server's stored messages from new ones.
         let copies = topics.copies_retained || terms[Side::Remote as usize].has_bridge_bit;
+        let restores = history.has_lost_session && topics.is_two_way;
         let mut it = Self {
             topics,
             flows: Default::default(),
             subscriptions: Side::BOTH.map(|side| Subscriptions::new(topics, side, &terms[side as usize])),
             is_subscribed: false,
-            copy: RetainedCopy::new(copies && !history.trial.is_running(), history.copy_failures),
+            copy: RetainedCopy::new(copies && !history.trial.is_running(), restores, history.copy_failures),
             copied: Echoes::default(),
             overlaps: Overlaps::default(),
+            repairs: BTreeMap::new(),
+            dequeued_at_tick: history.dequeued[Side::Remote as usize],
             has_pong: false,
             ignored_pings: 0,
             refused: Vec::new(),
@@ -192,12 +220,11 @@ impl<'a> Splice<'a> {
             if !(copies && it.subscribes_to_copy(side)) {
                 it.subscribe(side, RetainHandling::Never, out);
             }
-            if let Some(topic) = topics.state[side as usize].clone() {
-                let retain = it.terms[side as usize].retains;
-                let state = Publish { topic, retain, payload: "1".into(), ..Publish::default() };
+            if let Some(state) = it.state(side) {
                 it.write(side, &Packet::Publish(Box::new(state)), out);
             }
         }
+        it.probe(out);
         it.is_subscribed = it.are_settled();
         it
     }
@@ -246,7 +273,7 @@ impl<'a> Splice<'a> {
         let is_sending = !outgoing.sent.is_empty();
         let is_subscribing = !self.subscriptions[Side::Remote as usize].are_settled();
         let has_pong = std::mem::take(&mut self.has_pong);
-        let is_waiting = is_sending || is_subscribing || !outgoing.released.is_empty();
+        let is_waiting = is_sending || is_subscribing || !outgoing.released.is_empty() || !self.repairs.is_empty();
         self.ignored_pings = if is_waiting { self.ignored_pings + u32::from(has_pong) } else { 0 };
         if self.ignored_pings >= IGNORED_PINGS {
             let what = if is_subscribing { "a subscription" } else { "a message" };
@@ -256,11 +283,36 @@ impl<'a> Splice<'a> {
         if self.history.trial.tick(is_sending) {
             return Err(End::Restart);
         }
-        if self.copy.is_done() {
-            return Ok(());
+        if self.topics.is_two_way {
+            self.tick_conflicts(lags);
         }
-        let is_sending = self.flows.iter().any(|flow| !flow.sent.is_empty());
-        if let Some(side) = self.copy.tick(Load { is_subscribing: !self.are_settled(), is_sending, lags })
+        if !self.copy.is_done() {
+            self.tick_copy(lags, out);
+        }
+        Ok(())
+    }
+
+    fn tick_conflicts(&mut self, lags: bool) {
+        let mut is_stalled = self.history.trial.is_running();
+        for flow in &mut self.flows {
+            let counted = std::mem::replace(&mut flow.count_at_tick, flow.count);
+            is_stalled |= flow.sent.values().any(|it| it.number <= counted);
+        }
+        let dequeued = self.history.dequeued[Side::Remote as usize];
+        let is_receiving = std::mem::replace(&mut self.dequeued_at_tick, dequeued) != dequeued;
+        self.history.conflicts.tick(Delays { is_stalled, lags, is_receiving });
+    }
+
+    fn tick_copy(&mut self, lags: bool, out: &mut Outputs<'_>) {
+        // A copy before the repairs would decide the conflicts otherwise.
+        let is_sending = self.flows.iter().any(|flow| !flow.sent.is_empty()) || self.history.conflicts.are_open();
+        let asked = self.copy.tick(Load { is_subscribing: !self.are_settled(), is_sending, lags });
+        let no_local = !self.copy.is_restoring();
+        let had_no_local = std::mem::replace(&mut self.subscriptions[Side::Local as usize].no_local, no_local);
+        if no_local && !had_no_local {
+            self.subscribe(Side::Local, RetainHandling::Never, out);
+        }
+        if let Some(side) = asked
             && (self.terms[side as usize].version == Version::V5 || self.subscribes_to_copy(side))
         {
             self.subscribe(side, RetainHandling::Always, out);
@@ -268,8 +320,8 @@ impl<'a> Splice<'a> {
         if self.copy.is_done() {
             self.copied = Echoes::default();
             self.history.copy_failures = 0;
+            self.history.has_lost_session = false;
         }
-        Ok(())
     }
 
     /// The connections have ended.
@@ -289,6 +341,9 @@ impl<'a> Splice<'a> {
 
     /// Handles a packet of the broker at `from`.
     pub fn on_frame(&mut self, from: Side, first_byte: u8, body: &[u8], out: &mut Outputs<'_>) -> Result<(), End> {
+        if from == Side::Remote {
+            self.history.conflicts.on_packet();
+        }
         let why = match decode(Some(self.terms[from as usize].version), Sender::Server, first_byte, body) {
             Ok(Packet::Publish(message)) => {
                 self.on_publish(from, message, Raw { first_byte, body }, out);

@@ -37,6 +37,8 @@ pub struct Subscriptions {
     tolerates_refusal: bool,
     /// The highest QoS that the broker allows.
     pub allowed: QoS,
+    /// The option No Local of the next request.
+    pub no_local: bool,
 }
 
 impl Subscriptions {
@@ -68,6 +70,7 @@ impl Subscriptions {
             pending: BTreeMap::new(),
             version: terms.version,
             allowed: terms.max_qos,
+            no_local: true,
         }
     }
 
@@ -77,7 +80,8 @@ impl Subscriptions {
         let mut packets = Vec::new();
         for ((at, wanted), packet_id) in self.wanted.iter().enumerate().zip(ids(FIRST_SUBSCRIBE)) {
             let plain = SubscribeFilter::new(&wanted.filter, wanted.qos);
-            let filters = vec![SubscribeFilter { no_local: true, retain_as_published: true, retain_handling, ..plain }];
+            let filters =
+                vec![SubscribeFilter { no_local: self.no_local, retain_as_published: true, retain_handling, ..plain }];
             let subscribe = Subscribe { packet_id, filters, subscription_id: wanted.id, user_properties: Vec::new() };
             packets.push(Packet::Subscribe(subscribe));
             self.pending.insert(packet_id, at);

@@ -72,6 +72,13 @@ impl Topics {
         Some((first.rule.rename(from, topic)?, matching.fold(first.qos, |qos, it| qos.max(it.qos))))
     }
 
+    /// What a topic of the own broker is called at the other one, if its messages go both ways.
+    pub fn twin(&self, topic: &str) -> Option<String> {
+        let (twin, _) = self.rename(Side::Local, topic)?;
+        let (back, _) = self.rename(Side::Remote, &twin)?;
+        (back == topic).then_some(twin)
+    }
+
     /// Gives a message of `from` its topics and its QoS for the other side. Returns `false` if it has no topic there.
     pub fn translate(&self, from: Side, message: &mut Publish) -> bool {
         let Some((topic, qos)) = self.rename(from, &message.topic) else { return false };

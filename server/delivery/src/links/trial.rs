@@ -2,6 +2,12 @@
 //!
 //! A server that is out of order does the same with every message. So a message is rejected only if it fails alone twice,
 //! a later message, the *witness*, then passes, and the first one fails alone twice more. Each step takes a connection.
+//!
+//! If an outage ended just before the witness, the witness would overtake a good message. So it waits until a *probe* has
+//! passed and the suspect has failed again. A probe is no witness itself: a server with full queues accepts it too.
+
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 
@@ -20,6 +26,8 @@ const LONG_WAIT_SECONDS: u32 = 30;
 const MAX_REMEMBERED: usize = 1024;
 /// How long the rejections of a topic are remembered, in seconds of connection.
 const REMEMBERED_SECONDS: u32 = 300;
+/// After so many probes or witnesses have got no connection, the link pauses before them. The server may limit reconnects.
+const HURRIED_OUTAGES: u8 = 3;
 /// After so many connections have ended at a control character, the link sends none any more.
 const CONTROL_FAILURES: u8 = 3;
 /// A connection that lasts so many seconds longer has not ended at a control character.
@@ -58,8 +66,30 @@ enum Step {
     FullSpeed,
     /// One message at a time, in their order.
     OneByOne,
+    /// Only a message of the link itself.
+    Probe,
     /// Only one message, which is no suspect.
     Witness,
+}
+
+/// What the server does with a probe while it works.
+#[derive(Clone, Copy, Debug, Default)]
+enum Probes {
+    #[default]
+    Unknown,
+    Accepted,
+    Rejected,
+}
+
+impl Probes {
+    /// After so many failed probes, a witness is sent anyway. The link tries one in about four seconds.
+    fn patience(self) -> u8 {
+        match self {
+            Self::Unknown => 10,
+            Self::Accepted => u8::MAX,
+            Self::Rejected => 0,
+        }
+    }
 }
 
 /// What to do with a message.
@@ -95,6 +125,12 @@ pub struct Trial {
     oldest: Option<Key>,
     /// How often no witness has come. Each time, more messages qualify.
     fruitless_waits: u8,
+    probes: Probes,
+    failed_probes: u8,
+    /// Whether a probe has passed since the last sign of an outage.
+    is_probed: bool,
+    /// See [`HURRIED_OUTAGES`].
+    hurried_outages: u8,
     topics: BTreeMap<u64, Rejections>,
     control_failures: u8,
     connection: Connection,
@@ -106,6 +142,8 @@ struct Connection {
     accepted: u32,
     idle_seconds: u32,
     has_witness: bool,
+    /// A witness has come, but so late that the suspect is tried again first.
+    has_late_witness: bool,
     /// The number of the first message with a control character that the server may not have read yet, and its age in seconds.
     control: Option<(u64, u32)>,
 }
@@ -115,7 +153,7 @@ impl Trial {
     pub fn window(&self, usual: u16, most: u16) -> u16 {
         match self.step {
             Step::FullSpeed => usual,
-            Step::OneByOne => 1,
+            Step::OneByOne | Step::Probe => 1,
             Step::Witness => most,
         }
     }
@@ -126,6 +164,42 @@ impl Trial {
 
     pub fn is_running(&self) -> bool {
         self.step != Step::FullSpeed
+    }
+
+    pub fn is_probing(&self) -> bool {
+        self.step == Step::Probe
+    }
+
+    /// Whether the next connection follows without a pause, in which an outage could end.
+    pub fn is_hurried(&self) -> bool {
+        matches!(self.step, Step::Probe | Step::Witness) && self.hurried_outages < HURRIED_OUTAGES
+    }
+
+    /// The probe is a message that the server must accept anyway.
+    pub fn trust_probes(&mut self) {
+        self.probes = Probes::Accepted;
+    }
+
+    /// The server has answered the probe. The next step needs a new connection.
+    pub fn on_probe_answer(&mut self) {
+        self.probes = Probes::Accepted;
+        self.failed_probes = 0;
+        self.is_probed = true;
+        self.step = Step::OneByOne;
+    }
+
+    fn on_probe_failure(&mut self) {
+        self.failed_probes = self.failed_probes.saturating_add(1);
+        self.step = Step::OneByOne;
+    }
+
+    /// A broker has failed, and no message is to blame. When it is back, the suspects go first.
+    pub fn on_outage(&mut self) {
+        self.is_probed = false;
+        if matches!(self.step, Step::Probe | Step::Witness) {
+            self.hurried_outages = self.hurried_outages.saturating_add(1);
+            self.step = Step::OneByOne;
+        }
     }
 
     /// `id`: `None` for a message that is sent with QoS 0. `number` counts the messages of the connection.
@@ -139,10 +213,12 @@ impl Trial {
         let is_sent = match (self.step, id) {
             // The failure of this message would count against a suspect.
             (Step::OneByOne, None) => self.connection.accepted > 0 && self.suspects.is_empty(),
+            (Step::Probe, Some(_)) => false,
             (Step::Witness, Some(id)) => {
                 let is_witness = !self.connection.has_witness && self.may_testify((id, shape));
                 self.connection.has_witness |= is_witness;
-                is_witness
+                self.connection.has_late_witness |= is_witness && self.connection.idle_seconds >= WAIT_SECONDS;
+                is_witness && !self.connection.has_late_witness
             }
             _ => true,
         };
@@ -188,7 +264,7 @@ impl Trial {
                 self.end();
                 true
             }
-            Step::OneByOne | Step::FullSpeed => false,
+            Step::OneByOne | Step::Probe | Step::FullSpeed => false,
         }
     }
 
@@ -202,7 +278,14 @@ impl Trial {
                 return false;
             }
         }
-        let Some(key) = oldest else { return false };
+        if self.step == Step::Probe {
+            self.on_probe_failure();
+            return false;
+        }
+        let Some(key) = oldest else {
+            self.on_outage();
+            return false;
+        };
         if self.step == Step::FullSpeed {
             if self.oldest.replace(key) == Some(key) {
                 self.step = Step::OneByOne;
@@ -218,12 +301,21 @@ impl Trial {
         }
         let suspect = self.suspects.entry(key).or_default();
         suspect.strikes = suspect.strikes.saturating_add(1);
-        if step == Step::Witness || suspect.strikes < STRIKES {
+        if step == Step::Witness {
+            self.is_probed = false;
+            self.failed_probes = 0;
             return false;
         }
-        if !suspect.has_witness {
-            self.step = Step::Witness;
+        if suspect.strikes < STRIKES {
             return false;
+        }
+        let is_probe_hopeless = self.failed_probes >= self.probes.patience();
+        if !suspect.has_witness {
+            self.step = if self.is_probed || is_probe_hopeless { Step::Witness } else { Step::Probe };
+            return false;
+        }
+        if is_probe_hopeless {
+            self.probes = Probes::Rejected;
         }
         self.reject(key);
         true
@@ -248,6 +340,9 @@ impl Trial {
         self.suspects.clear();
         self.oldest = None;
         self.fruitless_waits = 0;
+        self.failed_probes = 0;
+        self.is_probed = false;
+        self.hurried_outages = 0;
     }
 
     /// A second has passed. Returns whether the next step needs a new connection.
@@ -266,117 +361,23 @@ impl Trial {
         if is_sending || self.step == Step::FullSpeed {
             return false;
         }
+        if self.connection.has_late_witness {
+            self.step = Step::OneByOne;
+            return true;
+        }
         self.connection.idle_seconds += 1;
         let is_last_wait = self.step == Step::Witness && self.fruitless_waits > 1;
         if self.connection.idle_seconds < if is_last_wait { LONG_WAIT_SECONDS } else { WAIT_SECONDS } {
             return false;
         }
-        if self.step == Step::Witness {
-            self.fruitless_waits = self.fruitless_waits.saturating_add(1);
-            self.step = Step::OneByOne;
-        } else {
-            self.end();
+        match self.step {
+            Step::Witness => {
+                self.fruitless_waits = self.fruitless_waits.saturating_add(1);
+                self.step = Step::OneByOne;
+            }
+            Step::Probe => self.on_probe_failure(),
+            Step::OneByOne | Step::FullSpeed => self.end(),
         }
         true
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-
-    use super::*;
-
-    #[derive(Debug, Default)]
-    struct Outcome {
-        delivered: Vec<usize>,
-        rejected: Vec<usize>,
-        connections: usize,
-    }
-
-    /// Sends a backlog of topics and sizes. `takes` says whether the server takes a message on the nth connection.
-    fn run(backlog: &[(u64, usize)], takes: impl Fn(usize, usize) -> bool) -> Outcome {
-        let key =
-            |at: usize| (PacketId::new(at as u16 + 1).unwrap(), Shape { topic: backlog[at].0, bytes: backlog[at].1 });
-        let (mut trial, mut outcome) = (Trial::default(), Outcome::default());
-        let mut queue = Vec::from_iter(0..backlog.len());
-        while !queue.is_empty() && outcome.connections < 2000 {
-            outcome.connections += 1;
-            trial.begin_connection();
-            let (window, mut next) = (usize::from(trial.window(20, u16::MAX)), 0);
-            loop {
-                let Some(&at) = queue.get(next) else {
-                    while trial.is_running() && !trial.tick(false) {}
-                    break;
-                };
-                match trial.judge(Some(key(at).0), key(at).1, false, 0) {
-                    Verdict::Skip => next += 1,
-                    Verdict::Reject(_) => outcome.rejected.push(queue.remove(next)),
-                    Verdict::Send if takes(at, outcome.connections) => {
-                        outcome.delivered.push(queue.remove(next));
-                        if trial.on_answer(key(at), 0) {
-                            break;
-                        }
-                    }
-                    Verdict::Send => {
-                        let unanswered = if trial.is_running() { 1 } else { window.min(queue.len()) };
-                        if trial.on_failure(Some(key(at)), unanswered) {
-                            outcome.rejected.push(queue.remove(next));
-                        }
-                        break;
-                    }
-                }
-            }
-        }
-        outcome
-    }
-
-    #[test]
-    fn a_burst_of_large_messages_takes_two_trials() {
-        let backlog = [vec![(1, 10)], vec![(1, 9000); 500], vec![(1, 10); 5]].concat();
-        let outcome = run(&backlog, |at, _| backlog[at].1 < 9000);
-        assert_eq!(outcome.rejected, Vec::from_iter(1..=500));
-        assert!(outcome.connections < 25, "{outcome:?}");
-    }
-
-    #[test]
-    fn a_message_without_a_witness_is_never_rejected() {
-        assert!(run(&[(1, 10)], |_, _| false).rejected.is_empty());
-    }
-
-    #[test]
-    fn control_characters_are_sent_until_the_server_has_closed_at_them_repeatedly() {
-        let (mut trial, shape) = (Trial::default(), Shape { topic: 1, bytes: 1 });
-        let verdicts = [(); 4].map(|()| {
-            trial.begin_connection();
-            let verdict = trial.judge(None, shape, true, 0);
-            trial.on_failure(None, 0);
-            verdict
-        });
-        assert!(matches!(verdicts, [Verdict::Send, Verdict::Send, Verdict::Send, Verdict::Reject(_)]));
-        assert_eq!(trial.judge(None, shape, false, 0), Verdict::Send);
-    }
-
-    proptest! {
-        #[test]
-        fn an_outage_rejects_nothing(
-            backlog in prop::collection::vec((0..3_u64, 0..3_usize), 1..50),
-            outage in 0..200_usize,
-        ) {
-            let outcome = run(&backlog, |_, connection| connection > outage);
-            prop_assert_eq!(outcome.delivered.len(), backlog.len());
-            // Only the witness may overtake.
-            prop_assert!(outcome.delivered[1..].is_sorted());
-        }
-
-        #[test]
-        fn exactly_the_bad_messages_are_rejected(mut backlog in prop::collection::vec((0..3_u64, 0..3_usize), 0..50)) {
-            // Each trial needs a later message that passes.
-            backlog.extend([(3, 0); 50]);
-            let is_bad = |at: usize| backlog[at].0 == 0 || backlog[at].1 == 2;
-            let mut outcome = run(&backlog, |at, _| !is_bad(at));
-            outcome.rejected.sort_unstable();
-            prop_assert_eq!(outcome.rejected, Vec::from_iter((0..backlog.len()).filter(|at| is_bad(*at))));
-        }
     }
 }

@@ -15,7 +15,6 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest as _;
 use tokio_tungstenite::tungstenite::http::{HeaderValue, Request};
-use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 
 use super::ClientError;
 use super::options::{Options, ServerUrl, Trust};
@@ -36,10 +35,10 @@ pub(super) async fn dial(options: &Options) -> Result<Pin<Box<dyn Stream>>, Clie
     let tcp = tcp(&options.dial.clone().unwrap_or_else(|| url.authority())).await?;
     let identity = options.identity.as_ref().map(|(chain, key)| (chain.as_str(), key.as_str()));
     let config = url.scheme.is_tls().then(|| tls_config(&options.trust, identity)).transpose()?;
-    upgrade(tcp, url, config, None).await
+    upgrade(tcp, url, config).await
 }
 
-/// Adds TLS, and a WebSocket if `url` asks for one. `most`: the largest WebSocket message, bytes.
+/// Adds TLS, and a WebSocket if `url` asks for one.
 ///
 /// # Errors
 /// A handshake failed.
@@ -47,13 +46,12 @@ pub async fn upgrade(
     tcp: TcpStream,
     url: &ServerUrl,
     config: Option<ClientConfig>,
-    most: Option<usize>,
 ) -> Result<Pin<Box<dyn Stream>>, ClientError> {
     let stream: Pin<Box<dyn Stream>> = match config {
         Some(config) => tls(tcp, url, config).await?,
         None => Box::pin(tcp),
     };
-    if url.scheme.is_websocket() { websocket(stream, url, most).await } else { Ok(stream) }
+    if url.scheme.is_websocket() { websocket(stream, url).await } else { Ok(stream) }
 }
 
 /// The settings for TLS. `identity`: the client's certificates and its private key, as PEM. Reads files.
@@ -172,14 +170,9 @@ fn roots(trust: &Trust) -> Result<RootCertStore, ClientError> {
     if roots.is_empty() { Err(refuse(&what, "the file has no certificate".into())) } else { Ok(roots) }
 }
 
-async fn websocket(
-    stream: Pin<Box<dyn Stream>>,
-    url: &ServerUrl,
-    most: Option<usize>,
-) -> Result<Pin<Box<dyn Stream>>, ClientError> {
+async fn websocket(stream: Pin<Box<dyn Stream>>, url: &ServerUrl) -> Result<Pin<Box<dyn Stream>>, ClientError> {
     let request = websocket_request(url)?;
-    let config = most.map(|_| WebSocketConfig::default().max_message_size(most).max_frame_size(most));
-    let (socket, _) = tokio_tungstenite::client_async_with_config(request, stream, config)
+    let (socket, _) = tokio_tungstenite::client_async(request, stream)
         .await
         .map_err(|error| ClientError::WebSocket(error.to_string()))?;
     Ok(Box::pin(WsStream::new(socket)))

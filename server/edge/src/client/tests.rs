@@ -1,6 +1,8 @@
 use bytes::BytesMut;
+use futures_util::{SinkExt as _, StreamExt as _};
 use rookery_broker::mqtt::codec::{Suback, encode};
-use tokio::io::AsyncWriteExt as _;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::handshake::server::{ErrorResponse, Request, Response};
 use tokio_tungstenite::tungstenite::http::header::SEC_WEBSOCKET_PROTOCOL;
 
@@ -191,20 +193,26 @@ fn answer_mqtt(request: &Request, mut response: Response) -> Result<Response, Er
 }
 
 #[tokio::test]
-async fn over_a_websocket() {
+async fn a_websocket_answers_pings_and_gives_the_beginning_of_a_frame_of_any_size() {
     let (listener, mut options) = Script::listen().await;
     options.url.scheme = Scheme::Ws;
     let server = async {
         let tcp = listener.accept().await.unwrap().0;
-        let socket = tokio_tungstenite::accept_hdr_async(tcp, answer_mqtt).await.unwrap();
-        let (mut script, _) = Script::accept_on(Box::pin(ws::WsStream::new(socket))).await;
-        script.welcome().await;
-        let Packet::Publish(publish) = script.expect().await else { panic!("no publish") };
-        assert_eq!(publish.payload.len(), 100_000);
+        let mut socket = tokio_tungstenite::accept_hdr_async(tcp, answer_mqtt).await.unwrap();
+        assert_eq!(socket.next().await.unwrap().unwrap(), Message::binary(vec![7; 100_000]));
+        socket.send(Message::binary("ab")).await.unwrap();
+        socket.send(Message::Ping("ping".into())).await.unwrap();
+        assert_eq!(socket.next().await.unwrap().unwrap(), Message::Pong("ping".into()));
+        let of_a_terabyte = [0x82, 127, 0, 0, 1, 0, 0, 0, 0, 0, b'c'];
+        socket.get_mut().write_all(&of_a_terabyte).await.unwrap();
     };
     let client = async {
-        let (mut client, _) = Client::connect(&options).await.unwrap();
-        client.publish("t", vec![0; 100_000], QoS::AtMostOnce, false).await.unwrap();
+        let mut stream = dial::dial(&options).await.unwrap();
+        stream.write_all(&vec![7; 100_000]).await.unwrap();
+        stream.flush().await.unwrap();
+        let mut read = String::new();
+        stream.read_to_string(&mut read).await.unwrap();
+        assert_eq!(read, "abc");
     };
     tokio::join!(client, server);
 }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use rookery_broker::mqtt::codec::{
-    Ack, Packet, PacketId, Publish, QoS, ReasonCode, Sender, Version, decode, encode_within,
+    Ack, EncodeError, Packet, PacketId, Publish, QoS, ReasonCode, Sender, Version, decode, encode_within,
 };
 use rookery_broker::mqtt::session::internal::Route;
 use rookery_metadata::Side;
@@ -79,6 +79,9 @@ impl Splice<'_> {
             self.write(from, &Packet::Pubcomp(ack(id)), out);
         }
         self.copy.note(from, &message);
+        if from == Side::Remote && (message.retain || self.terms[from as usize].clears_retain()) {
+            self.copy.note_present(&message.topic);
+        }
         let shape = Shape::of(&message);
         match (self.pass_on(from, message, shape, out), receipt) {
             (Fate::Sent, Some(receipt)) => return self.await_answer(receipt, shape, raw),
@@ -102,26 +105,19 @@ impl Splice<'_> {
         if let Some(fate) = self.if_unwanted(from, &message) {
             return fate;
         }
-        let is_tried = self.is_tried(from);
-        let [source, target] = [from, from.other()].map(|side| &self.terms[side as usize]);
-        let route = Route::take(&mut message);
-        if !route.allows(&source.name, &target.name) {
-            return Fate::Looped;
+        let mut route = Route::take(&mut message);
+        if !route.allows(&self.terms[from as usize].name, &self.terms[from.other() as usize].name) {
+            if from == Side::Remote || !self.is_restored(&message, &route) {
+                return Fate::Looped;
+            }
+            route.clear();
         }
-        if !self.topics.translate(from, &mut message) {
+        let source_topic = (message.retain && self.topics.is_two_way).then(|| message.topic.clone());
+        if !self.adapt(from, &mut message, route) {
             return Fate::Dropped(format!("no rule gives the topic {:?} a name there", cut(&message.topic)));
         }
-        route.put(&mut message, &source.name);
-        message.qos = message.qos.min(target.max_qos);
-        if message.qos == QoS::AtMostOnce {
-            message.packet_id = None;
-            message.dup = false;
-        }
-        message.topic_alias = None;
-        message.subscription_ids.clear();
-        message.retain &= target.retains;
-        if is_tried {
-            let has_control = has_control_character(&message, target.version);
+        if self.is_tried(from) {
+            let has_control = has_control_character(&message, self.terms[from.other() as usize].version);
             match self.history.trial.judge(message.packet_id, shape, has_control, self.flows[from as usize].count) {
                 Verdict::Send => {}
                 Verdict::Skip if message.packet_id.is_some() => return Fate::Skipped,
@@ -131,6 +127,45 @@ impl Splice<'_> {
                 Verdict::Reject(why) => return Fate::Rejected(why.to_owned()),
             }
         }
+        if let Some(source_topic) = &source_topic
+            && message.retain
+        {
+            let [local, remote] =
+                if from == Side::Local { [source_topic, &message.topic] } else { [&message.topic, source_topic] };
+            self.history.conflicts.note(from, local, remote, &message.payload);
+        }
+        let fate = if message.packet_id.is_some() { Fate::Sent } else { Fate::Carried };
+        self.send(from, message, out).map_or_else(|why| Fate::Rejected(why.to_string()), |()| fate)
+    }
+
+    /// Whether a message of the own broker goes back to the other one, which has lost it.
+    fn is_restored(&mut self, message: &Publish, route: &Route) -> bool {
+        message.retain
+            && route.comes_from(&self.terms[Side::Remote as usize].name)
+            && self.topics.twin(&message.topic).is_some_and(|twin| self.copy.restores(&twin))
+    }
+
+    /// Makes a message of `from` fit for the other side. Returns `false` if it has no topic there.
+    pub(super) fn adapt(&self, from: Side, message: &mut Publish, route: Route) -> bool {
+        if !self.topics.translate(from, message) {
+            return false;
+        }
+        route.put(message, &self.terms[from as usize].name);
+        let target = &self.terms[from.other() as usize];
+        message.qos = message.qos.min(target.max_qos);
+        if message.qos == QoS::AtMostOnce {
+            message.packet_id = None;
+            message.dup = false;
+        }
+        message.topic_alias = None;
+        message.subscription_ids.clear();
+        message.retain &= target.retains;
+        true
+    }
+
+    /// Writes an adapted message of `from` to the other side.
+    pub(super) fn send(&mut self, from: Side, message: Box<Publish>, out: &mut Outputs<'_>) -> Result<(), EncodeError> {
+        let target = &self.terms[from.other() as usize];
         if target.version == Version::V311
             && self.topics.is_two_way
             && self.topics.carries(Side::Remote, &message.topic)
@@ -142,11 +177,7 @@ impl Splice<'_> {
                 self.copied.expect(&message);
             }
         }
-        let fate = if message.packet_id.is_some() { Fate::Sent } else { Fate::Carried };
-        match encode_within(Packet::Publish(message), target.version, target.max_packet, out[from.other() as usize]) {
-            Ok(_) => fate,
-            Err(why) => Fate::Rejected(why.to_string()),
-        }
+        encode_within(Packet::Publish(message), target.version, target.max_packet, out[from.other() as usize]).map(drop)
     }
 
     /// The fate of a message that the link gets only because its subscriptions cannot exclude it.
@@ -163,7 +194,7 @@ impl Splice<'_> {
             return self.overlaps.is_copy(message).then_some(Fate::LeftOut);
         }
         let is_echo = if message.retain { self.copied.take(message) } else { self.history.echoes.take(message) };
-        let is_stored = message.retain && !source.has_bridge_bit;
+        let is_stored = message.retain && source.clears_retain();
         if is_stored && !self.topics.copies_retained { Some(Fate::LeftOut) } else { is_echo.then_some(Fate::Looped) }
     }
 
@@ -180,7 +211,9 @@ impl Splice<'_> {
     /// A message of `source` has got its PUBACK or PUBREC.
     pub(super) fn on_answer(&mut self, source: Side, answer: &Ack, out: &mut Outputs<'_>) -> Result<(), End> {
         let (id, reason) = (answer.packet_id, answer.reason);
-        let Some(qos) = self.flows[source as usize].sent.get(&id).map(|it| it.qos) else { return Ok(()) };
+        let Some(qos) = self.flows[source as usize].sent.get(&id).map(|it| it.qos) else {
+            return if source == Side::Local { self.on_own_answer(answer) } else { Ok(()) };
+        };
         let why = || explained(reason, answer.properties.reason_string.as_deref());
         // Some brokers say so when a message comes again that they have.
         let has_it =

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use proptest::prelude::*;
-use rookery_broker::mqtt::codec::{MAX_PACKET, Suback, split};
+use rookery_broker::mqtt::codec::{MAX_PACKET, Publish, Suback, split};
 use rookery_metadata::Side::{Local, Remote};
 
 use super::*;
@@ -23,6 +23,7 @@ pub fn terms(name: &str) -> Terms {
         max_packet: 150,
         retains: true,
         has_subscription_ids: true,
+        spare_window: 1,
     }
 }
 
@@ -161,6 +162,61 @@ fn a_server_of_mqtt_311_sends_nothing_back_and_is_asked_for_its_retained_message
             handles(&mut link, Remote, &packet, out).unwrap();
         }
         assert_eq!(history.counts[1], LinkCounts { carried: 2, refused: 0, looped: 2 - u64::from(has_bridge_bit) });
+    }
+}
+
+fn retained(topic: &str, payload: &'static str) -> Packet {
+    Packet::Publish(Box::new(Publish { topic: topic.into(), payload: payload.into(), retain: true, ..<_>::default() }))
+}
+
+/// Lets a second pass, and grants its subscriptions. Returns their sides, with the option No Local.
+fn subscribes(link: &mut Splice<'_>) -> Vec<(Side, bool)> {
+    let granted = Suback { packet_id: PacketId::MAX, reasons: vec![ReasonCode::SUCCESS], properties: <_>::default() };
+    for side in Side::BOTH {
+        gets(link, side, Packet::Suback(granted.clone()));
+    }
+    let packets = Side::BOTH.into_iter().zip(written(|out| link.tick(false, out).unwrap()).1);
+    let request = |(side, packets): (Side, Vec<Packet>)| match &packets[..] {
+        [Packet::Subscribe(it)] => Some((side, it.filters[0].no_local)),
+        _ => None,
+    };
+    packets.filter_map(request).collect()
+}
+
+#[test]
+fn a_broker_without_the_session_gets_back_only_the_retained_messages_that_it_lacks() {
+    let (mut topics, mut history) = (topics(&["# both 0"]), History { has_lost_session: true, ..<_>::default() });
+    topics.copies_retained = true;
+    let mut link = written(|out| Splice::begin(&topics, with_server(terms("b")), &mut history, out)).0;
+    assert_eq!(subscribes(&mut link), [(Remote, true)]);
+    let present = gets(&mut link, Remote, retained("present", "1"))[0].remove(0);
+    let Packet::Publish(mut lost) = retained("lost", "1") else { unreachable!() };
+    rookery_broker::mqtt::session::internal::Route::take(&mut lost).put(&mut lost, "b");
+    assert_eq!([subscribes(&mut link), subscribes(&mut link)], [vec![], vec![(Local, false)]]);
+    assert_eq!([present, Packet::Publish(lost)].map(|it| gets(&mut link, Local, it)[1].len()), [0, 1]);
+    assert_eq!([subscribes(&mut link), subscribes(&mut link)], [vec![], vec![(Local, true)]]);
+    assert!(!history.has_lost_session);
+}
+
+#[test]
+fn a_repair_is_repeated_until_the_other_broker_has_answered_it() {
+    let (topics, mut history) = (topics(&["t both 1 _ far/"]), History::default());
+    for is_first in [true, false] {
+        let mut link = written(|out| Splice::begin(&topics, with_server(terms("b")), &mut history, out)).0;
+        if is_first {
+            gets(&mut link, Local, retained("t", "ours"));
+            gets(&mut link, Remote, retained("far/t", "theirs"));
+        }
+        (0..3).for_each(|_| assert_eq!(subscribes(&mut link), []));
+        assert_eq!(link.take_conflicts(), ["t"]);
+        let stored = Publish { topic: "t".into(), payload: "theirs".into(), qos: QoS::ExactlyOnce, ..<_>::default() };
+        let [_, sent] = written(|out| link.repair(vec![stored], out)).1;
+        let [Packet::Publish(sent)] = &sent[..] else { panic!("{sent:?}") };
+        assert_eq!((&*sent.topic, sent.qos, sent.retain), ("far/t", QoS::AtLeastOnce, true));
+        if !is_first {
+            assert_eq!(gets(&mut link, Remote, Packet::Puback(ack(sent.packet_id.unwrap()))), [vec![], vec![]]);
+        }
+        assert_eq!(history.conflicts.are_open(), is_first);
     }
 }
 
