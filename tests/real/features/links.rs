@@ -1,14 +1,16 @@
-//! Links: within a cluster, between two clusters, and to Mosquitto.
+//! Links: within a cluster, between two clusters, and to other servers.
+
+mod clouds;
+mod servers;
 
 use std::ops::Range;
 
 use rookery_broker::mqtt::codec::{Publish, QoS};
 use rookery_edge::client::{Client, Event, Options, Scheme};
 use serde_json::Value;
-use tokio::process::Command;
 
 use crate::dev::{Cluster, until};
-use crate::harness::{Talker, connect, credentials, free_address, get, next_message, start, start_several};
+use crate::harness::{connect, credentials, get, next_message, start, start_several};
 
 /// Runs a command for the demo namespace at a node.
 async fn try_at(cluster: &Cluster, node: u64, words: &str) -> Result<Value, String> {
@@ -132,6 +134,18 @@ async fn links_in_one_cluster_rename_buffer_and_make_no_loop() {
     let twice = cli(&cluster, "link create d --to fourth --filter t/#").await;
     assert!(twice["warnings"][0].to_string().contains("second path"), "{twice}");
 
+    // MQTT 3.1.1 cannot tell the server that the link takes no such packet.
+    let mut writer = at_new_broker(&cluster, "large", "--set packet_bytes=4000000").await;
+    let token = cli(&cluster, "broker issue large --client-id link").await["link"].take();
+    std::fs::write(cluster.folder().join("token"), token.as_str().expect("a token")).expect("is written");
+    let to = format!("--to ws://{} --client-id link --user any --password-file token", cluster.info().node(1).ws);
+    cli(&cluster, &format!("link create e {to} --mqtt-version 3.1.1 --filter file --direction in")).await;
+    let mut reader = subscribed(publisher, "file").await;
+    writer.publish("file", vec![0; 3 << 20], QoS::AtLeastOnce, false).await.expect("is taken");
+    publish(&mut writer, "file", 0..1).await;
+    gets(&mut reader, "file", 0..1).await;
+    shows(&cluster, "e", "dead_letters", 1).await;
+
     cli(&cluster, "link delete a").await;
     let is_gone = async || !cli(&cluster, "client list").await.to_string().contains("$link/a/");
     until("its session has ended", is_gone).await.expect("in time");
@@ -183,53 +197,5 @@ async fn a_link_between_clusters_delivers_once_through_refusals_and_crashes() {
         from.serves(1).await.and(to.serves(1).await).expect("both serve");
         publish(&mut connect(from, 1, &credentials(from)[0]).await, topic, COUNT..COUNT + 1).await;
         gets(&mut session(to, 1).await, there, 0..COUNT + 1).await;
-    }
-}
-
-#[tokio::test]
-#[ignore = "interop: needs mosquitto"]
-async fn links_to_mosquitto_speak_both_versions_and_outlast_its_restart() {
-    let (cluster, at) = (start(1).await, free_address());
-    let mosquitto = async || {
-        let mut it = Talker::start_reading_errors(Command::new("mosquitto").args(["-p", &at.port().to_string()]));
-        it.line("running").await;
-        it
-    };
-    let there = async || {
-        Client::connect(&Options::new(format!("mqtt://{at}").parse().expect("a URL"))).await.expect("connects").0
-    };
-    let mut server = mosquitto().await;
-    // It leaves a subscription behind, which would bring each message once more.
-    cli(&cluster, &format!("link create new --to mqtt://{at} --filter +/down --direction in --client-id c")).await;
-    cli(&cluster, "link pause new").await;
-    cli(&cluster, "link delete new").await;
-    cli(&cluster, &format!("link create new --to mqtt://{at} --filter new/# --direction both --client-id c")).await;
-    cli(&cluster, &format!("link create up --to mqtt://{at} --filter old/up --mqtt-version 3.1.1 --qos 1")).await;
-    let rules = "--filter old/down --direction both --rule old/down/# --state-topic state";
-    cli(&cluster, &format!("link create down --to mqtt://{at} {rules} --mqtt-version 3.1.1")).await;
-    assert_eq!(cli(&cluster, &format!("link update up --to mqtt://{at}")).await["mqtt_version"], "3.1.1");
-    let mut here = subscribed(connect(&cluster, 1, &credentials(&cluster)[0]).await, "+/down").await;
-    // Mosquitto closes the connection at this topic.
-    publish(&mut here, "new/line\nbreak", 0..1).await;
-    shows(&cluster, "new", "dead_letters", 1).await;
-    here.publish("new/kept", "0", QoS::AtMostOnce, true).await.expect("is sent");
-    here.settle(crate::dev::DEADLINE).await.expect("is handled");
-    cli(&cluster, "link update new --copy-retained").await;
-    for numbers in [0..100, 100..200] {
-        for link in ["new", "up", "down"] {
-            shows(&cluster, link, "state", "connected").await;
-        }
-        gets(&mut subscribed(there().await, "new/kept").await, "new/kept", 0..1).await;
-        gets(&mut subscribed(there().await, "state").await, "state", 1..2).await;
-        let mut there = subscribed(there().await, "+/up").await;
-        for (up, down) in [("new/up", "new/down"), ("old/up", "old/down")] {
-            publish(&mut here, up, numbers.clone()).await;
-            gets(&mut there, up, numbers.clone()).await;
-            publish(&mut there, down, numbers.clone()).await;
-            gets(&mut here, down, numbers.clone()).await;
-        }
-        assert!(server.interrupt().await);
-        shows(&cluster, "down", "state", "retrying").await;
-        server = mosquitto().await;
     }
 }

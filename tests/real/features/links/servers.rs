@@ -1,0 +1,164 @@
+//! Links to the real mosquitto, NATS and RabbitMQ.
+
+use std::net::SocketAddr;
+
+use rookery_broker::mqtt::codec::{QoS, Version};
+use rookery_edge::client::{Client, Options};
+use tokio::process::Command;
+
+use super::{cli, gets, publish, shows, subscribed};
+use crate::dev::Cluster;
+use crate::harness::{Talker, connect, credentials, free_address, listening, start, tool};
+
+async fn mosquitto(at: SocketAddr) -> Talker {
+    let mut it = Talker::start_reading_errors(Command::new("mosquitto").args(["-p", &at.port().to_string()]));
+    it.line("running").await;
+    it
+}
+
+async fn client_of(at: SocketAddr) -> Client {
+    let options = Options::new(format!("mqtt://{at}").parse().expect("a URL"));
+    Client::connect(&Options { version: Version::V311, ..options }).await.expect("connects").0
+}
+
+#[tokio::test]
+#[ignore = "interop: needs mosquitto"]
+async fn links_to_mosquitto_speak_both_versions_and_outlast_its_restart() {
+    let (cluster, at) = (start(1).await, free_address());
+    let mut server = mosquitto(at).await;
+    // It leaves a subscription behind, which would bring each message once more.
+    cli(&cluster, &format!("link create new --to mqtt://{at} --filter +/down --direction in --client-id c")).await;
+    cli(&cluster, "link pause new").await;
+    cli(&cluster, "link delete new").await;
+    cli(&cluster, &format!("link create new --to mqtt://{at} --filter new/# --direction both --client-id c")).await;
+    cli(&cluster, &format!("link create up --to mqtt://{at} --filter old/up --mqtt-version 3.1.1 --qos 1")).await;
+    let rules = "--filter old/down --direction both --rule old/down/# --state-topic state";
+    cli(&cluster, &format!("link create down --to mqtt://{at} {rules} --mqtt-version 3.1.1")).await;
+    assert_eq!(cli(&cluster, &format!("link update up --to mqtt://{at}")).await["mqtt_version"], "3.1.1");
+    let mut here = subscribed(connect(&cluster, 1, &credentials(&cluster)[0]).await, "+/down").await;
+    // Mosquitto closes the connection at this topic.
+    publish(&mut here, "new/line\nbreak", 0..1).await;
+    shows(&cluster, "new", "dead_letters", 1).await;
+    here.publish("new/kept", "0", QoS::AtMostOnce, true).await.expect("is sent");
+    here.settle(crate::dev::DEADLINE).await.expect("is handled");
+    cli(&cluster, "link update new --copy-retained").await;
+    for numbers in [0..100, 100..200] {
+        for link in ["new", "up", "down"] {
+            shows(&cluster, link, "state", "connected").await;
+        }
+        gets(&mut subscribed(client_of(at).await, "new/kept").await, "new/kept", 0..1).await;
+        gets(&mut subscribed(client_of(at).await, "state").await, "state", 1..2).await;
+        let mut there = subscribed(client_of(at).await, "+/up").await;
+        for (up, down) in [("new/up", "new/down"), ("old/up", "old/down")] {
+            publish(&mut here, up, numbers.clone()).await;
+            gets(&mut there, up, numbers.clone()).await;
+            publish(&mut there, down, numbers.clone()).await;
+            gets(&mut here, down, numbers.clone()).await;
+        }
+        assert!(server.interrupt().await);
+        shows(&cluster, "down", "state", "retrying").await;
+        server = mosquitto(at).await;
+    }
+}
+
+#[tokio::test]
+#[ignore = "interop: needs mosquitto"]
+async fn mosquitto_wins_a_conflict_and_gets_back_its_retained_messages() {
+    let (cluster, at) = (start(1).await, free_address());
+    let here = async || connect(&cluster, 1, &credentials(&cluster)[0]).await;
+    let server = mosquitto(at).await;
+    let mut watchers = Vec::new();
+    for (link, version) in [("new", "5.0"), ("old", "3.1.1")] {
+        let to = format!("mqtt://{at} --mqtt-version {version}");
+        cli(&cluster, &format!("link create {link} --filter {link}/# --direction both --to {to}")).await;
+        cli(&cluster, &format!("link pause {link}")).await;
+        let (topic, mut there) = (format!("{link}/lamp"), client_of(at).await);
+        here().await.publish(&topic, "1", QoS::AtLeastOnce, true).await.expect("is taken");
+        there.publish(&topic, "2", QoS::AtLeastOnce, true).await.expect("is taken");
+        watchers.push((subscribed(there, &topic).await, topic));
+        cli(&cluster, &format!("link resume {link}")).await;
+    }
+    for (mut there, topic) in watchers {
+        gets(&mut there, &topic, 2..3).await;
+        gets(&mut there, &topic, 1..3).await;
+        gets(&mut subscribed(here().await, &topic).await, &topic, 2..3).await;
+    }
+    cli(&cluster, "link update new --copy-retained").await;
+    assert!(server.interrupt().await);
+    let _server = mosquitto(at).await;
+    for topic in ["new/lamp", "old/lamp"] {
+        gets(&mut subscribed(client_of(at).await, topic).await, topic, 2..3).await;
+    }
+}
+
+/// Creates a link in both directions, and checks that messages pass once and in order.
+async fn carries_both_ways(cluster: &Cluster, at: SocketAddr, options: &str, version: &str) {
+    let link = format!("v{}", version.replace('.', ""));
+    let create = format!("link create {link} --filter {link}/# --direction both --to mqtt://{at} {options}");
+    assert_eq!(cli(cluster, &create).await["mqtt_version"], version);
+    let topic = format!("{link}/count");
+    let here = async |number: usize| connect(cluster, 1, &credentials(cluster)[number]).await;
+    let mut readers = [subscribed(here(0).await, &topic).await, subscribed(client_of(at).await, &topic).await];
+    let mut writers = [here(1).await, client_of(at).await];
+    // An echo would arrive before the messages of the next turn.
+    for turn in 0..4 {
+        let numbers = turn * 50..(turn + 1) * 50;
+        publish(&mut writers[turn as usize % 2], &topic, numbers.clone()).await;
+        for reader in &mut readers {
+            gets(reader, &topic, numbers.clone()).await;
+        }
+    }
+}
+
+#[tokio::test]
+#[ignore = "long: needs NATS"]
+async fn a_link_to_nats_falls_back_to_mqtt_311() {
+    let (cluster, at) = (start(1).await, free_address());
+    let (settings, store) = (cluster.folder().join("nats.conf"), cluster.folder().join("nats"));
+    let text = format!(
+        "server_name: test\nlisten: {}\njetstream {{ store_dir: \"{}\" }}\nmqtt {{ listen: {at} }}\n",
+        free_address(),
+        store.display()
+    );
+    std::fs::write(&settings, text).expect("is written");
+    let mut server = Talker::start_reading_errors(Command::new("nats-server").arg("-c").arg(&settings));
+    server.line("Server is ready").await;
+    carries_both_ways(&cluster, at, "", "3.1.1").await;
+}
+
+#[tokio::test]
+#[ignore = "long: needs RabbitMQ"]
+async fn links_to_rabbitmq_speak_both_versions() {
+    let (cluster, at, port_mapper) = (start(1).await, free_address(), free_address());
+    let (folder, programs) = (cluster.folder().join("rabbitmq"), tool("rabbitmq-server/bin"));
+    let settings =
+        format!("listeners.tcp = none\nmqtt.listeners.tcp.1 = {at}\ndistribution.listener.interface = 127.0.0.1\n");
+    std::fs::create_dir(&folder).expect("is made");
+    std::fs::write(folder.join("rabbitmq.conf"), settings).expect("is written");
+    std::fs::write(folder.join("plugins"), "[rabbitmq_mqtt].").expect("is written");
+    let erlang = |program| {
+        let mut command = Command::new(program);
+        command
+            .env("PATH", format!("{}:{}", programs.display(), std::env::var("PATH").expect("is set")))
+            .env("ERL_EPMD_ADDRESS", "127.0.0.1")
+            .env("ERL_EPMD_PORT", port_mapper.port().to_string());
+        command
+    };
+    // Otherwise Erlang starts one that outlives the test.
+    let _port_mapper = Talker::start(&mut erlang("epmd"));
+    listening(port_mapper).await;
+    let _server = Talker::start(
+        erlang("rabbitmq-server")
+            .envs(["HOME", "RABBITMQ_MNESIA_BASE", "RABBITMQ_LOG_BASE"].map(|name| (name, &folder)))
+            .env("RABBITMQ_CONFIG_FILE", folder.join("rabbitmq.conf"))
+            .env("RABBITMQ_ENABLED_PLUGINS_FILE", folder.join("plugins"))
+            .env("RABBITMQ_NODENAME", "test@localhost")
+            .env("RABBITMQ_DIST_PORT", free_address().port().to_string())
+            // The script then runs the server in its own place, so that the test can kill it.
+            .env("RABBITMQ_ALLOW_INPUT", "1")
+            .env("RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS", "-noinput"),
+    );
+    listening(at).await;
+    carries_both_ways(&cluster, at, "", "5.0").await;
+    carries_both_ways(&cluster, at, "--mqtt-version 3.1.1 --qos 1", "3.1.1").await;
+}
