@@ -1,4 +1,4 @@
-"""A cluster and its clients, for bench-queues and bench-fleet."""
+"""A cluster and its clients, for bench-queues, bench-fleet and bench-links."""
 
 import asyncio
 import contextlib
