@@ -215,7 +215,6 @@ impl Runner<'_> {
             )
         });
         let (ends, history) = ([local, remote], &mut *attempts.history);
-        history.is_stale.iter_mut().zip(&ends).for_each(|(is_stale, end)| *is_stale &= end.terms.had_session);
         let connected = Connected { runner: self, began: self.now(), before: history.counts, short_session };
         Err(carry(&self.topics, ends, history, &connected).await)
     }
@@ -224,8 +223,9 @@ impl Runner<'_> {
         let Attempts { history, dialect, .. } = attempts;
         let opened =
             self.dialer.resume(self.link, side, window, dialect).await.map_err(|why| End::Outage(side, why))?;
-        history.has_lost_session |= side == Side::Remote && !opened.terms.had_session;
-        history.is_stale[side.other() as usize] |= !opened.terms.had_session;
+        if !opened.terms.had_session {
+            history.on_new_session(side);
+        }
         if !opened.terms.had_session && history.dequeued[side as usize] > 0 {
             let error =
                 self.note_error(&format!("{} has lost the bridge's session, and the messages in it", side.name()));

@@ -87,13 +87,15 @@ pub struct History {
     pub is_stale: [bool; 2],
     /// Whether the link is so new that a session at its server can only be that of an earlier link.
     pub is_new: bool,
-    /// Whether the other broker has lost the link's session since the last copy of retained messages.
-    pub has_lost_session: bool,
     /// Why the last message was rejected.
     pub refusal: Option<String>,
     pub trial: Trial,
     /// Messages from this side that are set aside when they come again, with the reason.
     rejected: [BTreeMap<PacketId, (Shape, String)>; 2],
+    /// Whether the session at this side has begun since the last pair of connections. It then remembers no identifier.
+    is_fresh: [bool; 2],
+    /// Whether the other broker has lost the link's session since the last copy of retained messages.
+    has_lost_session: bool,
     echoes: Echoes,
     conflicts: Conflicts,
     /// See [`RetainedCopy::new`].
@@ -103,6 +105,13 @@ pub struct History {
 impl History {
     pub fn new(is_new: bool) -> Self {
         Self { is_new, ..Self::default() }
+    }
+
+    /// The broker at `side` had no session for the link.
+    pub fn on_new_session(&mut self, side: Side) {
+        self.is_fresh[side as usize] = true;
+        self.is_stale[side.other() as usize] = true;
+        self.has_lost_session |= side == Side::Remote;
     }
 
     /// The link was changed, so the other broker may accept what it has rejected.
@@ -210,7 +219,8 @@ impl<'a> Splice<'a> {
             history,
         };
         for side in Side::BOTH {
-            it.history.is_stale[side as usize] &= topics.reads(side.other()) && it.takes_qos_2(side);
+            let is_fresh = std::mem::take(&mut it.history.is_fresh[side as usize]);
+            it.history.is_stale[side as usize] &= !is_fresh && topics.reads(side.other()) && it.takes_qos_2(side);
             if it.history.is_stale[side as usize] {
                 for id in (1..=u16::MAX).filter_map(PacketId::new) {
                     it.flows[side.other() as usize].unawaited.insert(id, 1);

@@ -244,6 +244,16 @@ fn a_broker_that_may_remember_old_identifiers_frees_all_of_them_first() {
     assert_eq!(history.is_stale, [false; 2]);
 }
 
+#[test]
+fn identifiers_are_freed_only_in_a_session_that_has_been_used() {
+    let (topics, mut history) = (topics(&["t out 2"]), History::default());
+    let releases = [&Side::BOTH[..], &[Local]].map(|new| {
+        new.iter().for_each(|side| history.on_new_session(*side));
+        written(|out| drop(Splice::begin(&topics, with_server(terms("b")), &mut history, out))).1[1].len()
+    });
+    assert_eq!(releases, [0, 65_535]);
+}
+
 /// The sessions at both brokers. The sender has three packet identifiers.
 #[derive(Default)]
 struct Sessions {
