@@ -11,8 +11,8 @@ use crate::dev::Cluster;
 use crate::harness::{Talker, connect, credentials, free_address, listening, start, tool};
 
 async fn mosquitto(at: SocketAddr) -> Talker {
-    let mut it = Talker::start_reading_errors(Command::new("mosquitto").args(["-p", &at.port().to_string()]));
-    it.line("running").await;
+    let it = Talker::start(Command::new("mosquitto").args(["-p", &at.port().to_string()]));
+    listening(at).await;
     it
 }
 
