@@ -22,6 +22,8 @@ use crate::logins::TURN;
 const WAITING: Limits = Limits { node: 131_072, broker: 65_536, ..Limits::NONE };
 /// The addresses of a broker's clients fall into so many groups, which take turns.
 const ADDRESS_GROUPS: u64 = 64;
+/// With the spare thread, this bounds the memory of Argon2 checks, however many cores the node has.
+const ARGON2_THREADS: usize = 1;
 const WRONG_PASSWORD: Denied = Denied::User("wrong password for this user");
 
 /// What the node needs to check the passwords of users.
@@ -31,6 +33,7 @@ pub(super) struct Passwords {
     /// One check at a time for each user name in an address group. So guesses for one name do not fill the line of that group.
     names: Quota,
     hashing: Hashing,
+    argon2_hashing: Hashing,
 }
 
 impl Passwords {
@@ -40,7 +43,8 @@ impl Passwords {
             good: Arc::default(),
             waiting: Quota::new(WAITING.at_most(queue_kib)),
             names: Quota::new(Limits { client: 1, ..Limits::NONE }),
-            hashing: Hashing::new(count, clock),
+            hashing: Hashing::new(count, clock.clone()),
+            argon2_hashing: Hashing::new(ARGON2_THREADS, clock),
         }
     }
 }
@@ -123,7 +127,9 @@ impl Admission {
         if good.has(&hash, request.password.as_deref().unwrap_or_default()) {
             return Ok(());
         }
-        let fits = self.passwords.hashing.submit(holder, group, request.clone(), move |password| {
+        let is_argon2 = PasswordHash::parse(&hash).is_ok_and(|it| it.is_argon2());
+        let hashing = if is_argon2 { &self.passwords.argon2_hashing } else { &self.passwords.hashing };
+        let fits = hashing.submit(holder, group, request.clone(), move |password| {
             // The queue owns the permit, because it may hold the request beyond the time limit.
             drop(waiting);
             good.check(&hash, password)

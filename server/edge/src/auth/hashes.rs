@@ -2,7 +2,8 @@
 
 use std::num::NonZeroU32;
 
-use base64::prelude::{BASE64_STANDARD, Engine as _};
+use argon2::Argon2;
+use base64::prelude::{BASE64_STANDARD, BASE64_STANDARD_NO_PAD, Engine as _};
 use md5::Digest as _;
 use parking_lot::Mutex;
 use ring::{digest, pbkdf2};
@@ -17,6 +18,9 @@ const ROUNDS: NonZeroU32 = NonZeroU32::new(10_000).expect("it is not zero");
 /// With these, one check takes up to about half a second.
 const MAX_ROUNDS: u32 = 600_000;
 const MAX_BCRYPT_COST: u32 = 12;
+const MAX_ARGON2_PASSES: u32 = 8;
+/// The memory of one check. mosquitto's hashes need 46 MiB.
+const MAX_ARGON2_MIB: u32 = 48;
 /// With at most so many rounds, a check takes about as long as that of a token's signature.
 const QUICK_ROUNDS: u32 = 200;
 
@@ -27,6 +31,11 @@ pub struct PasswordHash(Form);
 #[derive(Clone)]
 enum Form {
     Bcrypt(String),
+    Argon2id {
+        params: argon2::Params,
+        salt: Vec<u8>,
+        hash: Vec<u8>,
+    },
     Pbkdf2 {
         algorithm: pbkdf2::Algorithm,
         rounds: NonZeroU32,
@@ -46,14 +55,15 @@ enum Form {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadHash {
     /// Another algorithm, or no hash at all.
-    #[error("the hash is none of mosquitto's $6$ and $7$, bcrypt, PBKDF2, MD5 and SHA")]
+    #[error("the hash is none of mosquitto's $6$ and $7$, Argon2id, bcrypt, PBKDF2, MD5 and SHA")]
     Unknown,
     /// It is cut off, or has wrong characters.
     #[error("the hash is damaged, or belongs to another algorithm")]
     Damaged,
     /// A check would take too long.
     #[error(
-        "the hash is too slow: the maximum is cost {MAX_BCRYPT_COST} for bcrypt, and {MAX_ROUNDS} rounds for PBKDF2"
+        "the hash is too slow: the maximum is cost {MAX_BCRYPT_COST} for bcrypt, {MAX_ROUNDS} rounds for PBKDF2, and \
+         {MAX_ARGON2_PASSES} passes over {MAX_ARGON2_MIB} MiB for Argon2id"
     )]
     TooSlow,
 }
@@ -91,6 +101,7 @@ impl PasswordHash {
         let fields = Vec::from_iter(text.split('$').skip(2));
         let form = match name.split_once('-').unwrap_or((name, "")) {
             ("bcrypt", "") => bcrypt_form(text),
+            ("argon2id", "") => argon2_form(&fields),
             ("pbkdf2", "sha1") => pbkdf2_form(pbkdf2::PBKDF2_HMAC_SHA1, &fields),
             ("pbkdf2", "sha256") => pbkdf2_form(pbkdf2::PBKDF2_HMAC_SHA256, &fields),
             ("pbkdf2", "sha512") => pbkdf2_form(pbkdf2::PBKDF2_HMAC_SHA512, &fields),
@@ -103,16 +114,26 @@ impl PasswordHash {
     /// Whether a check takes so long that it needs a thread of its own.
     pub fn is_slow(&self) -> bool {
         match &self.0 {
-            Form::Bcrypt(_) => true,
+            Form::Bcrypt(_) | Form::Argon2id { .. } => true,
             Form::Pbkdf2 { rounds, .. } => rounds.get() > QUICK_ROUNDS,
             Form::Digest { .. } => false,
         }
+    }
+
+    /// Whether it is Argon2, whose check takes many megabytes of memory.
+    pub fn is_argon2(&self) -> bool {
+        matches!(self.0, Form::Argon2id { .. })
     }
 
     /// Whether it is the hash of `password`.
     pub fn verifies(&self, password: &[u8]) -> bool {
         match &self.0 {
             Form::Bcrypt(text) => bcrypt::verify(password, text).unwrap_or(false),
+            Form::Argon2id { params, salt, hash } => {
+                let argon2 = Argon2::new(argon2::Algorithm::Argon2id, argon2::Version::V0x13, params.clone());
+                let mut computed = vec![0; hash.len()];
+                argon2.hash_password_into(password, salt, &mut computed).is_ok() && same(&computed, hash)
+            }
             Form::Pbkdf2 { algorithm, rounds, salt, hash } => {
                 pbkdf2::verify(*algorithm, *rounds, salt, password, hash).is_ok()
             }
@@ -133,6 +154,26 @@ fn bcrypt_form(text: &str) -> Result<Form, BadHash> {
         Ok(..4) | Err(_) => Err(BadHash::Damaged),
         Ok(_) => Err(BadHash::TooSlow),
     }
+}
+
+/// Reads `v=19$m=KIB,t=PASSES,p=LANES$SALT$HASH`.
+fn argon2_form(fields: &[&str]) -> Result<Form, BadHash> {
+    let ["v=19", costs, salt, hash] = fields else { return Err(BadHash::Damaged) };
+    let [kib, passes, lanes] = Vec::from_iter(costs.split(','))[..] else { return Err(BadHash::Damaged) };
+    let number = |text: &str, name| text.strip_prefix(name).and_then(|it| it.parse().ok()).ok_or(BadHash::Damaged);
+    let kib: u32 = number(kib, "m=")?;
+    let passes = number(passes, "t=")?;
+    let lanes = number(lanes, "p=")?;
+    let salt = BASE64_STANDARD_NO_PAD.decode(salt).map_err(|_| BadHash::Damaged)?;
+    let hash = BASE64_STANDARD_NO_PAD.decode(hash).map_err(|_| BadHash::Damaged)?;
+    if kib > MAX_ARGON2_MIB << 10 || passes > MAX_ARGON2_PASSES {
+        return Err(BadHash::TooSlow);
+    }
+    if lanes > kib || salt.len() < argon2::MIN_SALT_LEN || !(16..=64).contains(&hash.len()) {
+        return Err(BadHash::Damaged);
+    }
+    let params = argon2::Params::new(kib, passes, lanes, Some(hash.len())).map_err(|_| BadHash::Damaged)?;
+    Ok(Form::Argon2id { params, salt, hash })
 }
 
 fn pbkdf2_form(algorithm: pbkdf2::Algorithm, fields: &[&str]) -> Result<Form, BadHash> {
@@ -222,10 +263,13 @@ mod tests {
         "$sha256-suffix$cGVwcGVy$7FolftlbEtNlYTw2cC4Ogmbzj3RVr2tfi5m4YW361kc=",
         "$pbkdf2-sha1$300$cGVwcGVy$8+0ibqjfHT1YFL0AYRh0vMW6GdE=",
     ];
+    /// The same, made with libargon2 and the costs of mosquitto 2.1.
+    const ARGON2: &str =
+        "$argon2id$v=19$m=47104,t=1,p=1$cGVwcGVyIGFuZCBzYWx0$h+Frr8jLTJd+7vgKKaJgcAX1ekSWfXyMezPG2wav6dQ";
 
     #[test]
     fn each_form_accepts_its_password_and_no_other() {
-        for hash in HASHES.iter().copied().chain([&*hash_password("sésame", &SystemRng)]) {
+        for hash in HASHES.iter().copied().chain([ARGON2, &*hash_password("sésame", &SystemRng)]) {
             let known = GoodPasswords::default();
             assert!(known.check(hash, "sésame".as_bytes()) && known.has(hash, "sésame".as_bytes()), "{hash}");
             assert!(!known.check(hash, b"sesame") && !known.has(hash, b"sesame") && !known.check(hash, b""), "{hash}");
@@ -235,10 +279,13 @@ mod tests {
     #[test]
     fn what_cannot_be_checked_is_refused() {
         let error = |text: &str| PasswordHash::parse(text).err();
-        assert_eq!(["secret", "$argon2id$v=19$x"].map(error), [Some(BadHash::Unknown); 2]);
+        assert_eq!(["secret", "$argon2d$v=19$x"].map(error), [Some(BadHash::Unknown); 2]);
         assert_eq!(["$7$101$AAAA$", "$6$AAAA$AAAA", "$2b$04$short"].map(error), [Some(BadHash::Damaged); 3]);
         assert_eq!(error(&HASHES[0].replace("$101$", "$600001$")), Some(BadHash::TooSlow));
         assert_eq!(error(&HASHES[1].replace("$04$", "$13$")), Some(BadHash::TooSlow));
+        let argon2 = |costs| error(&ARGON2.replace("m=47104,t=1,p=1", costs));
+        assert_eq!(["m=49153,t=1,p=1", "m=8,t=9,p=1"].map(argon2), [Some(BadHash::TooSlow); 2]);
+        assert_eq!(["m=8,t=0,p=1", "m=8,t=1,p=4294967295", "m=8,t=1"].map(argon2), [Some(BadHash::Damaged); 3]);
     }
 
     proptest! {

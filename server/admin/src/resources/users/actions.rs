@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use rookery_base::blocking::run_blocking;
+use rookery_base::level::Level;
 use rookery_edge::auth::{MAX_TOKEN_BYTES, PasswordHash, algorithm_of_hash, hash_password};
 use rookery_metadata::{AccessChange, CommandBody, Position, User};
 use rookery_proto::admin;
@@ -44,6 +45,7 @@ pub async fn import(call: Call, r: admin::ImportUsersRequest) -> ApiResult<()> {
     let about = |it: &Caller| it.about_broker(&of).setting("number", Some(r.users.len()));
     let caller = call.change(Access::USER, "import users", &r.request_id, about).await?;
     let (broker, users) = (caller.broker(&of)?.id, r.users.iter().map(checked).collect::<ApiResult<Vec<_>>>()?);
+    r.users.iter().try_for_each(|user| check_known(&caller, &user.hash))?;
     let (mut part, mut bytes) = (Vec::new(), 0);
     for (name, mut user) in users.into_iter().filter(|_| !caller.is_retry()) {
         if r.keep_topics && user.topics.is_none() {
@@ -101,11 +103,21 @@ async fn apply(caller: &Writer, of: &BrokerRef, change: AccessChange) -> ApiResu
 
 fn new_hash(caller: &Caller, password: &str, hash: &str) -> ApiResult<Option<Arc<str>>> {
     match (password.len(), hash) {
-        (0, hash) => given_hash(hash),
+        (0, hash) => check_known(caller, hash).and_then(|()| given_hash(hash)),
         (..=MAX_TOKEN_BYTES, "") => Ok(Some(run_blocking(|| hash_password(password, caller.rng.as_ref())).into())),
         (_, "") => Err(ApiError::invalid(format!("a password has at most {MAX_TOKEN_BYTES} bytes"))),
         _ => Err(ApiError::invalid("give either a password or its hash")),
     }
+}
+
+/// A node of 0.2.0 would store an Argon2 hash, and then refuse the right password.
+fn check_known(caller: &Caller, hash: &str) -> ApiResult<()> {
+    if caller.state.level() < Level::ARGON2_HASHES && PasswordHash::parse(hash.trim()).is_ok_and(|it| it.is_argon2()) {
+        return Err(ApiError::precondition(
+            "an Argon2 hash needs release 0.3.0 on every node: finish the upgrade first",
+        ));
+    }
+    Ok(())
 }
 
 fn given_hash(hash: &str) -> ApiResult<Option<Arc<str>>> {
