@@ -88,7 +88,8 @@ pub use keys::{Key, KeyState, Kid, MAX_KEYS, NewKey};
 pub use leaving::Undelivered;
 pub use limits::{BrokerLimits, LimitEntry, MAX_CLIENT_ID_BYTES, MIN_PACKET_BYTES, Preset, QueueRoom};
 pub use links::{
-    Direction, Link, LinkChange, LinkOptions, LinkPatch, LinkRule, MAX_LINK_RULES, Remote, RemoteServer, Side,
+    CleanSession, Direction, Link, LinkChange, LinkOptions, LinkPatch, LinkRule, MAX_LINK_RULES, Remote, RemoteServer,
+    Side,
 };
 pub use lists::{List, Position, Within};
 pub use maintenance::{ClusterSettings, DRAIN_RATES, Drain, Grace, MIN_GRACE_S, Maintenance};

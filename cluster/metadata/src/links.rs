@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 pub use self::rules::{Direction, LinkRule, Side};
 use super::apply::{Answer, Cx, time_of_change};
 use super::brokers::{self, Broker};
+use super::limits::BrokerLimits;
 use super::names::Name;
 use super::outcome::{Outcome, Refused};
 use super::shares::SharedLimit;
@@ -69,6 +70,23 @@ pub struct LinkOptions {
     pub state_topic: String,
     /// Whether only the link's own broker gets its state.
     pub is_state_local: bool,
+    pub clean_session: CleanSession,
+}
+
+/// The brokers at which a link's session ends with its connection, so that no messages wait there during an outage.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CleanSession {
+    #[default]
+    Neither,
+    Local,
+    Remote,
+    Both,
+}
+
+impl CleanSession {
+    pub fn is_at(self, side: Side) -> bool {
+        matches!((self, side), (Self::Both, _) | (Self::Local, Side::Local) | (Self::Remote, Side::Remote))
+    }
 }
 
 /// A change of a link. `None` keeps the value.
@@ -79,6 +97,7 @@ pub struct LinkPatch {
     pub copies_retained: Option<bool>,
     pub state_topic: Option<String>,
     pub is_state_local: Option<bool>,
+    pub clean_session: Option<CleanSession>,
 }
 
 /// The other broker of a link.
@@ -113,11 +132,13 @@ pub struct RemoteServer {
     pub alpn: String,
     /// Whether a CONNECT of MQTT 3.1.1 never says that its client is a bridge.
     pub omits_bridge_bit: bool,
+    /// The URLs that the link tries in turn when it cannot connect to `url`.
+    pub further_urls: Vec<String>,
 }
 
 impl RemoteServer {
     fn has_later_fields(&self) -> bool {
-        self.falls_back || !self.alpn.is_empty() || self.omits_bridge_bit
+        self.falls_back || !self.alpn.is_empty() || self.omits_bridge_bit || !self.further_urls.is_empty()
     }
 }
 
@@ -209,11 +230,23 @@ impl Link {
         self.id.client_id(&format!("{}.dead", self.name))
     }
 
+    /// Checks a new link to a server as a cluster of the latest level does, for a broker with these limits and `others`.
+    ///
+    /// # Errors
+    /// Why every such cluster refuses it.
+    pub fn check_beside(&self, others: &[Link], limits: &BrokerLimits) -> Result<(), Refused> {
+        check_count("a broker", others.len(), MAX_OF_BROKER)?;
+        check_rules(Level::LATEST, self, limits)?;
+        check_remote_session(self, others.iter())?;
+        check_options(Level::LATEST, self)
+    }
+
     fn bytes(&self) -> usize {
         let rules = self.rules().flat_map(|it| [&it.filter, &it.local_prefix, &it.remote_prefix]);
         let server = self.server().into_iter();
         let server = server.flat_map(|it| [&it.url, &it.client_id, &it.user_name, &it.ca, &it.certificate, &it.alpn]);
-        let texts = rules.chain(server).chain([&self.options.state_topic]);
+        let further_urls = self.server().into_iter().flat_map(|it| &it.further_urls);
+        let texts = rules.chain(server).chain(further_urls).chain([&self.options.state_topic]);
         texts.map(|text| text.len() + TEXT_OVERHEAD).sum::<usize>() + self.server().map_or(0, |it| it.secrets.len())
     }
 
@@ -299,7 +332,7 @@ pub(super) fn run(state: &mut State, cx: Cx, change: &LinkChange) -> Answer {
                 options,
                 former_filters: Vec::new(),
             };
-            check_rules(state, &link, check_room(state, &link)?)?;
+            check_rules(state.level, &link, &check_room(state, &link)?.settings.limits)?;
             check_rest(state, &link)?;
             let held = state.links().map(|other| (state.namespace_holder(other.broker), 1));
             SHARED.check_share(state, (state.namespace_holder(broker), 1), state.links.len(), held)?;
@@ -317,13 +350,14 @@ pub(super) fn run(state: &mut State, cx: Cx, change: &LinkChange) -> Answer {
             let mut link = changed(old);
             if let Some(rules) = patch.rules {
                 link.set_rules(rules)?;
-                check_rules(state, &link, brokers::existing(state, broker)?)?;
+                check_rules(state.level, &link, &brokers::existing(state, broker)?.settings.limits)?;
             }
             link.remote = patch.remote.unwrap_or(link.remote);
             link.options = LinkOptions {
                 copies_retained: patch.copies_retained.unwrap_or(link.options.copies_retained),
                 state_topic: patch.state_topic.unwrap_or(link.options.state_topic),
                 is_state_local: patch.is_state_local.unwrap_or(link.options.is_state_local),
+                clean_session: patch.clean_session.unwrap_or(link.options.clean_session),
             };
             check_rest(state, &link)?;
             store(state, link);
@@ -376,28 +410,36 @@ fn check_room<'a>(state: &'a State, link: &Link) -> Result<&'a Arc<Broker>, Refu
     if state.links_of(link.broker).any(|other| other.name == link.name || other.id == link.id) {
         return Err(Refused::exists(format!("the broker has a link {} already", link.name)));
     }
-    let of_broker = state.links_of(link.broker).count();
-    let counts = [("a broker", of_broker, MAX_OF_BROKER), ("the cluster", state.links.len(), SHARED.cluster)];
-    match counts.into_iter().find(|(_, count, most)| count >= most) {
-        Some((owner, _, most)) => Err(Refused::limit(format!("{owner} has at most {most} links: delete one first"))),
-        None => Ok(broker),
-    }
+    check_count("a broker", state.links_of(link.broker).count(), MAX_OF_BROKER)?;
+    check_count("the cluster", state.links.len(), SHARED.cluster)?;
+    Ok(broker)
 }
 
-fn check_rules(state: &State, link: &Link, broker: &Broker) -> Result<(), Refused> {
-    if state.level < Level::LINK_RULES {
-        return link.first_rule.check_as_0_2_0(&broker.settings.limits);
+fn check_count(owner: &str, count: usize, most: usize) -> Result<(), Refused> {
+    if count >= most {
+        return Err(Refused::limit(format!("{owner} has at most {most} links: delete one first")));
+    }
+    Ok(())
+}
+
+fn check_rules(level: Level, link: &Link, limits: &BrokerLimits) -> Result<(), Refused> {
+    if level < Level::LINK_RULES {
+        return link.first_rule.check_as_0_2_0(limits);
     }
     if link.rules().count() > MAX_LINK_RULES {
         return Err(Refused::limit(format!("a link has at most {MAX_LINK_RULES} rules")));
     }
-    link.rules().try_for_each(|rule| rule.check(&broker.settings.limits))
+    link.rules().try_for_each(|rule| rule.check(limits))
 }
 
 /// Checks what depends on the other broker, and the options.
 fn check_rest(state: &State, link: &Link) -> Result<(), Refused> {
     check_remote(state, link)?;
-    if state.level >= Level::LINK_RULES && link.bytes() > MAX_BYTES {
+    check_options(state.level, link)
+}
+
+fn check_options(level: Level, link: &Link) -> Result<(), Refused> {
+    if level >= Level::LINK_RULES && link.bytes() > MAX_BYTES {
         return Err(Refused::limit(format!("the rules and credentials of a link have at most {MAX_BYTES} bytes")));
     }
     match link.state_topic(Side::Local) {
@@ -434,7 +476,11 @@ fn check_remote(state: &State, link: &Link) -> Result<(), Refused> {
             "direction: with MQTT 3.1.1 a link would get its own messages back; make two links with different topics",
         ));
     }
-    match state.links_of(link.broker).find(|other| other.id != link.id && other.has_remote_session_of(link)) {
+    check_remote_session(link, state.links_of(link.broker).map(|other| &**other))
+}
+
+fn check_remote_session<'a>(link: &Link, mut others: impl Iterator<Item = &'a Link>) -> Result<(), Refused> {
+    match others.find(|other| other.id != link.id && other.has_remote_session_of(link)) {
         Some(other) => Err(Refused::exists(format!("the link {} has the same client ID at that server", other.name))),
         None => Ok(()),
     }

@@ -2188,6 +2188,11 @@ pub struct Link {
     /// NAMESPACE/BROKER of the broker that owns it. Its ID if the caller cannot see that broker.
     #[prost(string, tag = "33")]
     pub owner: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "34")]
+    pub further_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// "none", "local", "remote" or "both".
+    #[prost(string, tag = "35")]
+    pub clean_session: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CreateLinkRequest {
@@ -2261,8 +2266,17 @@ pub struct CreateLinkRequest {
     /// Publish the state only at this broker.
     #[prost(bool, tag = "29")]
     pub state_local_only: bool,
+    /// Further addresses of the server. When the link cannot connect, it tries the next one, and stays there while it works.
+    #[prost(string, repeated, tag = "30")]
+    pub further_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The brokers at which no messages wait during an outage: "none", "local", "remote" or "both". Empty: none.
+    #[prost(string, tag = "31")]
+    pub clean_session: ::prost::alloc::string::String,
+    /// Create the link even if `outbound.allow` lacks its address. It connects only when the nodes allow that address.
+    #[prost(bool, tag = "32")]
+    pub allow_later: bool,
 }
-/// What is absent or empty stays as it is. But a URL replaces all credentials, `alpn` and `no_bridge_bit` too.
+/// What is absent or empty stays as it is. But a URL replaces all credentials, `further_urls`, `alpn` and `no_bridge_bit` too.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UpdateLinkRequest {
     /// Name or ID.
@@ -2316,6 +2330,11 @@ pub struct UpdateLinkRequest {
     pub state_topic: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(bool, optional, tag = "21")]
     pub state_local_only: ::core::option::Option<bool>,
+    #[prost(string, repeated, tag = "22")]
+    pub further_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// "none", "local", "remote" or "both".
+    #[prost(string, tag = "23")]
+    pub clean_session: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListLinksRequest {

@@ -60,11 +60,17 @@ pub struct Traffic {
     /// Publish the state only at this broker.
     #[arg(long, value_name = "true|false", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     state_local_only: Option<bool>,
+    /// The brokers at which no messages wait during an outage: none, local, remote or both. A new bridge has none.
+    #[arg(long, value_name = "SIDE")]
+    clean_session: Option<String>,
 }
 
 /// How a link signs in at a URL.
 #[derive(Clone, Debug, Args)]
 pub struct Credentials {
+    /// A further address of the server, to try when the bridge cannot connect. May be repeated.
+    #[arg(long = "further-url", value_name = "URL")]
+    further_urls: Vec<String>,
     /// The bridge's client ID at the other broker. A Rookery broker requires the one that the token was issued for.
     #[arg(long, value_name = "ID")]
     client_id: Option<String>,
@@ -107,6 +113,9 @@ pub enum LinkCommand {
         traffic: Traffic,
         #[command(flatten)]
         credentials: Credentials,
+        /// Create it even if the nodes' outbound.allow lacks its address. It connects once that is allowed.
+        #[arg(long)]
+        allow_later: bool,
     },
     /// List the bridges of a broker.
     List {
@@ -149,8 +158,8 @@ pub fn run(api: &Api, command: LinkCommand) -> Result<(), Failure> {
         request_id: request_id.clone(),
     };
     let shown = match command {
-        LinkCommand::Create { which, to, traffic, credentials } => {
-            let message = creation(traffic.added_to(credentials.read(named(which), &to)?))?;
+        LinkCommand::Create { which, to, traffic, credentials, allow_later } => {
+            let message = creation(traffic.added_to(credentials.read(named(which), &to)?), allow_later)?;
             call!(api, Links.create(message))?
         }
         LinkCommand::Update { which, to, traffic, credentials } => {
@@ -226,6 +235,7 @@ impl Traffic {
             copy_retained: self.copy_retained,
             state_topic: self.state_topic,
             state_local_only: self.state_local_only,
+            clean_session: self.clean_session.unwrap_or_default(),
             ..request
         }
     }
@@ -254,6 +264,7 @@ impl Credentials {
             name,
             request_id,
             url: url.to_owned(),
+            further_urls: self.further_urls,
             to_namespace: to_namespace.to_owned(),
             to_broker: to_broker.to_owned(),
             mqtt_version: self.mqtt_version.unwrap_or_default(),
@@ -270,7 +281,7 @@ impl Credentials {
     }
 }
 
-fn creation(mut r: UpdateLinkRequest) -> Result<CreateLinkRequest, Failure> {
+fn creation(mut r: UpdateLinkRequest, allow_later: bool) -> Result<CreateLinkRequest, Failure> {
     // A node of 0.2.0 knows only the fields for a single rule.
     let single = match r.rules.len() {
         0 => return Err(Failure::usage("a bridge needs --filter or --rule")),
@@ -279,6 +290,9 @@ fn creation(mut r: UpdateLinkRequest) -> Result<CreateLinkRequest, Failure> {
     };
     Ok(CreateLinkRequest {
         url: r.url,
+        further_urls: r.further_urls,
+        allow_later,
+        clean_session: r.clean_session,
         to_namespace: r.to_namespace,
         to_broker: r.to_broker,
         filter: single.filter,

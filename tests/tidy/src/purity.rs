@@ -62,6 +62,7 @@ const PURE: &[&str] = &[
     "server/delivery/src/dead_letter",
     "server/delivery/src/hooks/batch",
     "server/delivery/src/hooks/queue",
+    "server/delivery/src/links/addresses",
     "server/delivery/src/links/conflicts",
     "server/delivery/src/links/lag",
     "server/delivery/src/links/repeats",

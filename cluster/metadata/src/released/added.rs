@@ -11,13 +11,14 @@ pub(super) const ADDED: &[(Release, &[(&str, &str)])] =
 
 const IN_0_3_0: &[(&str, &str)] = &[
     ("BrokerLimits", "strict_receive_maximum username_replaces_client_id"),
+    ("CleanSession", "Both Local Neither Remote"),
     ("ClusterSettings", "closes_on_transient"),
     ("Link", "former_filters further_rules options"),
     ("LinkChange", "Update"),
     ("LinkChange::Create", "further_rules options"),
     ("LinkChange::Update", "broker id patch"),
-    ("LinkOptions", "copies_retained is_state_local state_topic"),
-    ("LinkPatch", "copies_retained is_state_local remote rules state_topic"),
+    ("LinkOptions", "clean_session copies_retained is_state_local state_topic"),
+    ("LinkPatch", "clean_session copies_retained is_state_local remote rules state_topic"),
     ("ListHead", "number received"),
     ("Maintenance", "CountAgain StopCounting"),
     ("NamedQueue", "options updates"),
@@ -26,7 +27,7 @@ const IN_0_3_0: &[(&str, &str)] = &[
     ("QueueChange::Update", "broker name patch"),
     ("QueueOptions", "ack_timeout_s is_replay_only max_deliveries retries_on_error when_full"),
     ("QueuePatch", "ack_timeout_s is_replay_only keep_s max_deliveries partition_bytes retries_on_error when_full"),
-    ("RemoteServer", "alpn falls_back omits_bridge_bit"),
+    ("RemoteServer", "alpn falls_back further_urls omits_bridge_bit"),
     ("Side", "Local Remote"),
     ("User", "is_deleted"),
 ];

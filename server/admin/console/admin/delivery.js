@@ -211,6 +211,7 @@ export function linksPage({ scope, signal }) {
         { ...URL_FIELD, flag: "to" },
         "direction",
         "copy_retained",
+        "clean_session",
         { name: "client_id", label: "Client ID", hint: "At the other broker." },
         { name: "user_name", flag: "user" },
         secretField("password", "password-file"),

@@ -141,8 +141,9 @@ impl Dialer {
         window: u16,
         dialect: &mut Option<Dialect>,
     ) -> Result<Opened, String> {
-        let mut connect = Connect { clean_start: false, keep_alive: 0, ..Connect::new(Version::V5, String::new()) };
-        connect.properties.session_expiry = Some(SESSION_EXPIRY);
+        let clean_start = link.options.clean_session.is_at(side);
+        let mut connect = Connect { clean_start, keep_alive: 0, ..Connect::new(Version::V5, String::new()) };
+        connect.properties.session_expiry = (!clean_start).then_some(SESSION_EXPIRY);
         connect.properties.receive_maximum = NonZeroU16::new(window);
         connect.will = self.will(link, side);
         match link.server() {

@@ -7,11 +7,13 @@
 //! - [`repeats`] finds the messages that a server sends back or sends twice.
 //! - [`trial`] finds the message at which a server closes the connection.
 //! - [`retained`] decides when retained messages are copied, and [`conflicts`] finds the topics that both brokers have written.
+//! - [`addresses`] chooses among the URLs of a server.
 //! - [`lag`] estimates the age of the backlog.
 //!
 //! [`runner`] keeps a link going, [`dial`] connects in a [`dialect`] that the server knows, [`carry`] serves a pair of
 //! connections, and [`dead_letters`] keeps the rejected messages.
 
+mod addresses;
 mod carry;
 mod conflicts;
 mod dead_letters;

@@ -70,6 +70,11 @@ impl RetainedCopy {
         matches!(self.phase, Phase::Copying(_))
     }
 
+    /// Whether a copy that does not restore has yet to ask the other broker.
+    pub fn awaits_remote(&self) -> bool {
+        matches!(self.phase, Phase::CatchingUp | Phase::Copying(Side::Local))
+    }
+
     pub fn is_postponed(&self) -> bool {
         self.is_postponed
     }

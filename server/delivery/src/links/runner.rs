@@ -18,6 +18,7 @@ use rookery_metadata::{Link, Side, State};
 use rookery_query::status::{LinkCounts, LinkProgress};
 use tokio::time::{sleep, timeout};
 
+use super::addresses::Addresses;
 use super::carry::{Owner, carry};
 use super::conflicts::spare_window;
 use super::dead_letters::{DeadLetters, MAX_DEAD_LETTERS};
@@ -118,6 +119,7 @@ struct Runner<'a> {
 /// What one version of a link remembers from one attempt to the next.
 struct Attempts<'a> {
     history: &'a mut History,
+    addresses: Addresses<'a>,
     dialect: Option<Dialect>,
     renew_at: Moment,
 }
@@ -130,6 +132,7 @@ struct Connected<'a> {
     before: [LinkCounts; 2],
     /// Set if the other broker keeps the link's session for less time than the link has asked for.
     short_session: Option<String>,
+    further_url: Option<String>,
 }
 
 impl Runner<'_> {
@@ -155,11 +158,15 @@ impl Runner<'_> {
         }
         history.forget_rejections();
         let pauses = PAUSES.with_jitter(self.link.id.0 as u64);
-        let mut attempts = Attempts { history, dialect: None, renew_at: self.now() };
+        let addresses = Addresses::new(self.link, history.is_new);
+        let mut attempts = Attempts { history, addresses, dialect: None, renew_at: self.now() };
         loop {
             let Err(end) = self.attempt(&mut attempts).await;
             if matches!(end, End::Outage(..) | End::Suspicious(Side::Local, _)) {
                 attempts.history.trial.on_outage();
+            }
+            if matches!(end, End::Outage(Side::Remote, _)) {
+                attempts.addresses.on_failure();
             }
             let (End::Outage(side, why) | End::Suspicious(side, why)) = end else { continue };
             let error = self.note_error(&format!("{}: {why}", side.name()));
@@ -193,7 +200,7 @@ impl Runner<'_> {
             attempts.renew_at = self.now() + RENEW_EVERY;
         }
         if attempts.history.is_new {
-            let ended = self.dialer.end_remote_session(self.link, &mut attempts.dialect).await;
+            let ended = self.dialer.end_remote_session(&attempts.addresses.link(), &mut attempts.dialect).await;
             ended.map_err(|why| End::Outage(Side::Remote, why))?;
             attempts.history.is_new = false;
         }
@@ -214,19 +221,24 @@ impl Runner<'_> {
                 "the other broker keeps the bridge's session for {seconds} s; a longer outage loses incoming messages"
             )
         });
+        if attempts.addresses.on_connected() {
+            attempts.history.is_stale = [true; 2];
+        }
+        let further_url = attempts.addresses.warning();
         let (ends, history) = ([local, remote], &mut *attempts.history);
-        let connected = Connected { runner: self, began: self.now(), before: history.counts, short_session };
+        let connected =
+            Connected { runner: self, began: self.now(), before: history.counts, short_session, further_url };
         Err(carry(&self.topics, ends, history, &connected).await)
     }
 
     async fn resume(&self, side: Side, window: u16, attempts: &mut Attempts<'_>) -> Result<Opened, End> {
-        let Attempts { history, dialect, .. } = attempts;
-        let opened =
-            self.dialer.resume(self.link, side, window, dialect).await.map_err(|why| End::Outage(side, why))?;
+        let Attempts { history, addresses, dialect, .. } = attempts;
+        let link = addresses.link();
+        let opened = self.dialer.resume(&link, side, window, dialect).await.map_err(|why| End::Outage(side, why))?;
         if !opened.terms.had_session {
             history.on_new_session(side);
         }
-        if !opened.terms.had_session && history.dequeued[side as usize] > 0 {
+        if !opened.terms.had_session && history.dequeued[side as usize] > 0 && !link.options.clean_session.is_at(side) {
             let error =
                 self.note_error(&format!("{} has lost the bridge's session, and the messages in it", side.name()));
             tracing::warn!(broker = %self.link.broker, link = %self.link.name, error, "a bridge may have missed messages");
@@ -333,7 +345,7 @@ impl Runner<'_> {
 
 impl Owner for Connected<'_> {
     fn show(&self, splice: &mut Splice<'_>) {
-        let Self { runner, began, before, short_session } = self;
+        let Self { runner, began, before, short_session, further_url } = self;
         let (broker, link) = (runner.link.broker, &runner.link.name);
         if let Some(error) = splice.history.refusal.take().map(|error| runner.note_error(&error)) {
             tracing::warn!(%broker, %link, error, "a bridge cannot deliver a message");
@@ -341,7 +353,7 @@ impl Owner for Connected<'_> {
         let Status { progress, dequeued } = &mut *runner.status.lock();
         (progress.qos, progress.messages) = (splice.qos().map(|qos| qos as u8), splice.history.counts);
         *dequeued = splice.history.dequeued;
-        let warnings = || splice.warnings().chain(short_session.as_deref());
+        let warnings = || splice.warnings().chain(short_session.as_deref()).chain(further_url.as_deref());
         if !warnings().eq(progress.warnings.iter().map(String::as_str)) {
             progress.warnings = warnings().map(str::to_owned).collect();
         }

@@ -200,7 +200,7 @@ impl<'a> Splice<'a> {
         }
         // With the bridge bit, the link cannot tell a server's stored messages from new ones.
         let copies = topics.copies_retained || terms[Side::Remote as usize].has_bridge_bit;
-        let restores = history.has_lost_session && topics.is_two_way;
+        let restores = history.has_lost_session && topics.is_two_way && !topics.copies_own_first;
         let mut it = Self {
             topics,
             flows: Default::default(),
@@ -323,7 +323,9 @@ impl<'a> Splice<'a> {
             self.subscribe(Side::Local, RetainHandling::Never, out);
         }
         if let Some(side) = asked
-            && (self.terms[side as usize].version == Version::V5 || self.subscribes_to_copy(side))
+            && (self.terms[side as usize].version == Version::V5
+                || self.subscribes_to_copy(side)
+                || self.topics.copies_own_first)
         {
             self.subscribe(side, RetainHandling::Always, out);
         }

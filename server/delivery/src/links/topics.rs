@@ -26,16 +26,23 @@ pub struct Topics {
     /// Whether the link may send a message to the other broker on a topic that it also receives from there.
     pub is_two_way: bool,
     pub copies_retained: bool,
+    /// Whether the link is two-way, copies, and has a clean session at the other broker. A missing session then does
+    /// not mean that this broker's retained messages are older, so they are copied first.
+    pub copies_own_first: bool,
 }
 
 impl Topics {
     pub fn of(link: &Link) -> Self {
         let former = |side| link.former_filters.iter().filter(move |(at, _)| *at == side).map(|(_, it)| it.clone());
+        let topics = Self::of_rules(&Vec::from_iter(link.rules().cloned()));
         Self {
+            copies_own_first: topics.is_two_way
+                && link.options.copies_retained
+                && link.options.clean_session.is_at(Side::Remote),
             former: Side::BOTH.map(|side| former(side).collect()),
             state: Side::BOTH.map(|side| link.state_topic(side)),
             copies_retained: link.options.copies_retained,
-            ..Self::of_rules(&Vec::from_iter(link.rules().cloned()))
+            ..topics
         }
     }
 

@@ -1,5 +1,6 @@
 //! Actions on links. The metadata has their settings. All live nodes are asked how they go.
 
+mod creation;
 mod paths;
 mod rules;
 mod server;
@@ -12,12 +13,14 @@ use rookery_base::ids::{BrokerId, LinkId};
 use rookery_base::level::Level;
 use rookery_edge::local::runner;
 use rookery_edge::outbound::without_secrets;
-use rookery_metadata::{CommandBody, Link, LinkChange, LinkOptions, LinkPatch, Name, Remote};
+use rookery_metadata::{CommandBody, Link, LinkChange, LinkPatch, Name, Remote};
 use rookery_proto::admin::{self, CreateLinkRequest, LinkRequest, UpdateLinkRequest};
 use rookery_query::status::{LinkProgress, LinkStatus, SeenLink};
 
-use self::server::server;
-use crate::api::parse::{BrokerRef, name_in};
+use self::creation::CLEAN_SESSIONS;
+pub use self::creation::{check_links, check_rule};
+use self::server::{Sealing, check_allowed, server};
+use crate::api::parse::{BrokerRef, name_in, name_of, word};
 use crate::api::{Access, ApiError, ApiErrorKind, ApiResult, Call, Caller, Listed, broker_by_id, rfc3339};
 
 /// How long a change waits until the link is connected. Long enough for a failover, in case its node has just died.
@@ -35,42 +38,19 @@ fn command(change: LinkChange) -> ApiResult<CommandBody> {
 
 pub async fn create(call: Call, r: CreateLinkRequest) -> ApiResult<admin::Link> {
     let (of, name) = (BrokerRef::parse(&r.namespace, &r.broker)?, name_in("name", &r.name)?);
-    let CreateLinkRequest { filter, direction, local_prefix, remote_prefix, qos, .. } = r;
-    let single = admin::LinkRule { filter, direction, local_prefix, remote_prefix, qos };
-    let given = UpdateLinkRequest {
-        namespace: r.namespace,
-        to_namespace: r.to_namespace,
-        to_broker: r.to_broker,
-        url: r.url,
-        mqtt_version: r.mqtt_version,
-        client_id: r.client_id,
-        user_name: r.user_name,
-        password: r.password,
-        ca: r.ca,
-        certificate: r.certificate,
-        key: r.key,
-        alpn: r.alpn,
-        no_bridge_bit: r.no_bridge_bit,
-        ..<_>::default()
-    };
-    let is_single = single != admin::LinkRule::default();
-    let all = if r.rules.is_empty() { std::slice::from_ref(&single) } else { &r.rules };
+    let given = creation::destination(&r);
     let about = |it: &Caller| {
-        it.about_broker(&of).with(format!("name={name}, {}, to={}", rules::summary(all), destination(&given)))
+        let rules = rules::summary(&creation::given_rules(&r));
+        it.about_broker(&of).with(format!("name={name}, {rules}, to={}", destination(&given)))
     };
     let caller = call.change(Access::USER, "create link", &r.request_id, about).await?;
     let (id, broker) = (LinkId(caller.rng.u128()), caller.broker(&of)?.id);
-    if is_single != r.rules.is_empty() {
-        return Err(ApiError::invalid("give either a filter or a list of rules"));
-    }
-    let mut further_rules = rules::parse(all)?;
-    let first_rule = further_rules.remove(0);
+    let (first_rule, further_rules) = creation::rules(&r)?;
     let remote = remote(&caller, id, &given, None)?.ok_or_else(no_destination)?;
-    let options = LinkOptions {
-        copies_retained: r.copy_retained,
-        state_topic: r.state_topic,
-        is_state_local: r.state_local_only,
-    };
+    if !r.allow_later {
+        check_allowed(&caller, &remote)?;
+    }
+    let options = creation::options(&r)?;
     let change = LinkChange::Create { id, broker, name: name.clone(), first_rule, remote, further_rules, options };
     let (index, _) = caller.write(|| command(change)).await?;
     settled(&caller.after(index).await?, broker, &name, "created").await
@@ -82,7 +62,10 @@ fn to_namespace(r: &UpdateLinkRequest) -> &str {
 
 /// For the audit log.
 fn destination(r: &UpdateLinkRequest) -> String {
-    if r.to_broker.is_empty() { without_secrets(&r.url) } else { format!("{}/{}", to_namespace(r), r.to_broker) }
+    if !r.to_broker.is_empty() {
+        return format!("{}/{}", to_namespace(r), r.to_broker);
+    }
+    Vec::from_iter(std::iter::once(&r.url).chain(&r.further_urls).map(|url| without_secrets(url))).join(" ")
 }
 
 fn no_destination() -> ApiError {
@@ -92,12 +75,14 @@ fn no_destination() -> ApiError {
 /// The other broker that `r` names, if any.
 fn remote(caller: &Caller, id: LinkId, r: &UpdateLinkRequest, before: Option<&Link>) -> ApiResult<Option<Remote>> {
     let of_server = [&r.url, &r.mqtt_version, &r.client_id, &r.user_name, &r.password, &r.ca, &r.certificate, &r.key];
-    let has_server = of_server.iter().any(|it| !it.is_empty()) || !r.alpn.is_empty() || r.no_bridge_bit;
+    let has_options = !r.alpn.is_empty() || r.no_bridge_bit || !r.further_urls.is_empty();
+    let has_server = has_options || of_server.iter().any(|it| !it.is_empty());
     let has_broker = !r.to_broker.is_empty() || !r.to_namespace.is_empty();
     Ok(match (has_server, has_broker) {
         (false, false) => None,
         (true, false) if !r.url.is_empty() => {
-            Some(Remote::Server(server(caller, id, r, before.and_then(Link::server))?))
+            let sealing = Sealing { link: id, sealer: &caller.sealer_for(&caller.state), rng: caller.rng.as_ref() };
+            Some(Remote::Server(server(r, before.and_then(Link::server), caller.state.level(), &sealing)?))
         }
         (false, true) if !r.to_broker.is_empty() => {
             Some(Remote::Broker(caller.broker(&BrokerRef::parse(to_namespace(r), &r.to_broker)?)?.id))
@@ -137,14 +122,16 @@ pub async fn update(call: Call, r: UpdateLinkRequest) -> ApiResult<admin::Link> 
             r.copy_retained.map(|it| format!("copy_retained={it}")),
             r.state_topic.as_ref().map(|it| format!("state_topic={it}")),
             r.state_local_only.map(|it| format!("state_local_only={it}")),
+            (!r.clean_session.is_empty()).then(|| format!("clean_session={}", r.clean_session)),
         ];
         it.about_broker(&of).with(Vec::from_iter(changes.into_iter().flatten()).join(", "))
     };
     let caller = call.change(Access::USER, "update link", &r.request_id, about).await?;
     let link = caller.state.find_link(caller.broker(&of)?.id, &name)?;
     let remote = remote(&caller, link.id, &r, Some(link))?;
-    if remote.is_none() {
-        check_covered(&caller, link)?;
+    match &remote {
+        Some(remote) => check_allowed(&caller, remote)?,
+        None => check_covered(&caller, link)?,
     }
     let patch = LinkPatch {
         rules: if r.rules.is_empty() { None } else { Some(rules::parse(&r.rules)?) },
@@ -152,6 +139,7 @@ pub async fn update(call: Call, r: UpdateLinkRequest) -> ApiResult<admin::Link> 
         copies_retained: r.copy_retained,
         is_state_local: r.state_local_only.or(r.state_topic.as_ref().is_some_and(String::is_empty).then_some(false)),
         state_topic: r.state_topic,
+        clean_session: word("clean_session", &r.clean_session, &CLEAN_SESSIONS)?,
     };
     let (broker, id) = (link.broker, link.id);
     let change = match patch {
@@ -162,6 +150,7 @@ pub async fn update(call: Call, r: UpdateLinkRequest) -> ApiResult<admin::Link> 
             copies_retained: None,
             state_topic: None,
             is_state_local: None,
+            clean_session: None,
         } if caller.state.level() < Level::LINK_RULES => LinkChange::SetServer { broker, id, server },
         patch => LinkChange::Update { broker, id, patch },
     };
@@ -342,6 +331,8 @@ fn message(caller: &Caller, link: &Link, seen: &Seen) -> admin::Link {
         mqtt_fallback,
         alpn: server.map(|it| it.alpn.clone()).unwrap_or_default(),
         no_bridge_bit: server.is_some_and(|it| it.omits_bridge_bit),
+        further_urls: server.iter().flat_map(|it| &it.further_urls).map(|url| caller.shown_url(url)).collect(),
+        clean_session: name_of(link.options.clean_session, &CLEAN_SESSIONS).to_owned(),
         dead_letters: progress.dead_letters,
         dead_letter_session: link.dead_letter_session().to_string(),
         warnings: progress.warnings,

@@ -31,6 +31,8 @@ view!(admin::Link as "Link", |it| {
     remote_prefix,
     /// The URL of the other broker, or its NAMESPACE/BROKER in this cluster.
     to,
+    /// The URLs that it tries in turn when it cannot connect.
+    further_urls,
     /// The version in use.
     mqtt_version,
     /// Whether it speaks MQTT 3.1.1 if the server has no MQTT 5.
@@ -45,6 +47,8 @@ view!(admin::Link as "Link", |it| {
     copy_retained,
     state_topic: OrNull,
     state_local_only,
+    /// The brokers at which no messages wait during an outage: `none`, `local`, `remote` or `both`.
+    clean_session,
     /// The QoS that both brokers allow. Null unless it is connected.
     granted_qos,
     /// `connected`, `retrying`, `paused`, `starting` or `unknown`.
@@ -77,6 +81,12 @@ view!(admin::Link as "Link", |it| {
 
 const NAME: Field = path("link", Kind::Name, "The name of a bridge.");
 const URL: Field = body("url", Kind::Text, "The other broker: mqtts://, wss://, mqtt:// or ws://, its host and port.");
+const FURTHER_URLS: Field = body("further_urls", Kind::Texts, "URLs to try in turn when the bridge cannot connect.");
+const ALLOW_LATER: Field = body(
+    "allow_later",
+    Kind::Flag,
+    "Create it even if outbound.allow lacks its address. It connects once that is allowed.",
+);
 const VERSION: Field = body(
     "mqtt_version",
     Kind::Word(&["auto", "5.0", "3.1.1"]),
@@ -104,6 +114,11 @@ const COPY_RETAINED: Field = body("copy_retained", Kind::Flag, "Copy the retaine
 const STATE_TOPIC: Field =
     body("state_topic", Kind::Text, "Gets a retained 1 while the bridge is connected, and else 0.");
 const STATE_LOCAL_ONLY: Field = body("state_local_only", Kind::Flag, "Publish the state only at this broker.");
+const CLEAN_SESSION: Field = body(
+    "clean_session",
+    Kind::Word(&["none", "local", "remote", "both"]),
+    "The brokers at which no messages wait during an outage.",
+);
 
 fn rules(all: Vec<Value>) -> ApiResult<Vec<admin::LinkRule>> {
     let rule = |it: Value| {
@@ -137,9 +152,9 @@ pub fn register(catalog: &mut Catalog) {
             name: required(body("name", Kind::Name, "Unique in its broker.")),
             filter: FILTER, direction: DIRECTION, local_prefix: LOCAL_PREFIX, remote_prefix: REMOTE_PREFIX, qos: QOS,
             rules: RULES => rules, copy_retained: COPY_RETAINED, state_topic: STATE_TOPIC, state_local_only: STATE_LOCAL_ONLY,
-            to_broker: TO_BROKER, to_namespace: TO_NAMESPACE,
+            to_broker: TO_BROKER, to_namespace: TO_NAMESPACE, further_urls: FURTHER_URLS, clean_session: CLEAN_SESSION,
             url: URL, mqtt_version: VERSION, client_id: CLIENT_ID, user_name: USER_NAME, password: PASSWORD,
-            ca: CA, certificate: CERTIFICATE, key: KEY, alpn: ALPN, no_bridge_bit: NO_BRIDGE_BIT,
+            ca: CA, certificate: CERTIFICATE, key: KEY, alpn: ALPN, no_bridge_bit: NO_BRIDGE_BIT, allow_later: ALLOW_LATER,
         });
         /// Describes a link, with its state and its last error.
         GET BROKER_PATH "/links/{link}", describeLink: describe(LinkRequest { namespace: NAMESPACE, broker: BROKER, name: NAME });
@@ -147,7 +162,7 @@ pub fn register(catalog: &mut Catalog) {
         PATCH BROKER_PATH "/links/{link}", updateLink: update(UpdateLinkRequest {
             namespace: NAMESPACE, broker: BROKER, name: NAME,
             rules: RULES => rules, copy_retained: COPY_RETAINED, state_topic: STATE_TOPIC, state_local_only: STATE_LOCAL_ONLY,
-            to_broker: TO_BROKER, to_namespace: TO_NAMESPACE,
+            to_broker: TO_BROKER, to_namespace: TO_NAMESPACE, further_urls: FURTHER_URLS, clean_session: CLEAN_SESSION,
             url: URL, mqtt_version: VERSION, client_id: CLIENT_ID, user_name: USER_NAME, password: PASSWORD,
             ca: CA, certificate: CERTIFICATE, key: KEY, alpn: ALPN, no_bridge_bit: NO_BRIDGE_BIT,
         });

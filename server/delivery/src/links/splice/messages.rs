@@ -193,6 +193,10 @@ impl Splice<'_> {
         if source.version == Version::V5 {
             return self.overlaps.is_copy(message).then_some(Fate::LeftOut);
         }
+        // It may be older than this broker's value. The copy from the other broker brings it again.
+        if message.retain && !message.payload.is_empty() && self.topics.copies_own_first && self.copy.awaits_remote() {
+            return Some(Fate::LeftOut);
+        }
         let is_echo = if message.retain { self.copied.take(message) } else { self.history.echoes.take(message) };
         let is_stored = message.retain && source.clears_retain();
         if is_stored && !self.topics.copies_retained { Some(Fate::LeftOut) } else { is_echo.then_some(Fate::Looped) }

@@ -14,7 +14,7 @@ pub fn parse(given: &[admin::LinkRule]) -> ApiResult<Vec<LinkRule>> {
     given.iter().cloned().map(rule).collect()
 }
 
-fn rule(
+pub fn rule(
     admin::LinkRule { filter, direction, local_prefix, remote_prefix, qos }: admin::LinkRule,
 ) -> ApiResult<LinkRule> {
     let direction = word("direction", &direction, &DIRECTIONS)?.unwrap_or(Direction::Out);

@@ -2,10 +2,11 @@
 
 use rookery_base::ids::LinkId;
 use rookery_base::level::Level;
-use rookery_edge::auth::LinkSecrets;
+use rookery_base::rng::Rng;
+use rookery_edge::auth::{LinkSecrets, Sealer};
 use rookery_edge::client::{ClientError, ServerUrl, Trust, check_identity, tls_config};
 use rookery_edge::outbound::MAX_URL_BYTES;
-use rookery_metadata::RemoteServer;
+use rookery_metadata::{Remote, RemoteServer};
 use rookery_proto::admin::UpdateLinkRequest;
 
 use crate::api::parse::word;
@@ -27,27 +28,37 @@ const MAX_ALPN_BYTES: usize = 255;
 const MAX_NAME_BYTES: usize = 1024;
 /// Longest password, key, or list of certificates, bytes. All of them together fit into a command.
 const MAX_PEM_BYTES: usize = 8 << 10;
+/// Most URLs of a link besides its first.
+const MAX_FURTHER_URLS: usize = 7;
+
+/// Encrypts the secrets of one link.
+pub struct Sealing<'a> {
+    pub link: LinkId,
+    pub sealer: &'a Sealer,
+    pub rng: &'a dyn Rng,
+}
 
 /// The server that `r` describes. Without a client ID or a version, it has those of `before`.
 pub fn server(
-    caller: &Caller,
-    id: LinkId,
     r: &UpdateLinkRequest,
     before: Option<&RemoteServer>,
+    level: Level,
+    sealing: &Sealing<'_>,
 ) -> ApiResult<RemoteServer> {
     let names = [("client_id", &r.client_id), ("user_name", &r.user_name)].map(|it| (it, MAX_NAME_BYTES));
     let long = [("password", &r.password), ("ca", &r.ca), ("certificate", &r.certificate), ("key", &r.key)];
     let others = [(("url", &r.url), MAX_URL_BYTES), (("alpn", &r.alpn), MAX_ALPN_BYTES)];
-    let mut all = names.into_iter().chain(long.map(|it| (it, MAX_PEM_BYTES))).chain(others);
+    let further = r.further_urls.iter().map(|url| (("further_urls", url), MAX_URL_BYTES));
+    let mut all = names.into_iter().chain(long.map(|it| (it, MAX_PEM_BYTES))).chain(others).chain(further);
     if let Some(((field, _), most)) = all.find(|((_, text), most)| text.len() > *most || text.contains('\0')) {
         return Err(ApiError::invalid(format!("{field}: it must have at most {most} bytes, and no NUL character")));
     }
-    let url = url(caller, &r.url).map_err(|why| ApiError::invalid(format!("url: {why}")))?;
+    let url = url(&r.url).map_err(|why| ApiError::invalid(format!("url: {why}")))?;
     check_tls(&url, r).map_err(ApiError::invalid)?;
     let version = word("mqtt_version", &r.mqtt_version, &VERSIONS)?.unwrap_or(match before {
         Some(before) if before.is_mqtt_311 => Version::V311,
         Some(before) if before.falls_back => Version::Auto,
-        None if caller.state.level() >= Level::LINK_RULES => Version::Auto,
+        None if level >= Level::LINK_RULES => Version::Auto,
         _ => Version::V5,
     });
     let is_mqtt_311 = version == Version::V311;
@@ -56,7 +67,8 @@ pub fn server(
     }
     let secrets = LinkSecrets { password: r.password.clone(), key: r.key.clone() };
     // Every server takes a client ID of 23 letters and digits.
-    let usual_id = || before.map_or_else(|| format!("rookery{:016x}", id.0 as u64), |it| it.client_id.clone());
+    let usual_id =
+        || before.map_or_else(|| format!("rookery{:016x}", sealing.link.0 as u64), |it| it.client_id.clone());
     Ok(RemoteServer {
         url: url.to_string(),
         is_mqtt_311,
@@ -64,15 +76,39 @@ pub fn server(
         user_name: r.user_name.clone(),
         ca: r.ca.clone(),
         certificate: r.certificate.clone(),
-        secrets: secrets.seal(id, &caller.sealer_for(&caller.state), caller.rng.as_ref()),
+        secrets: secrets.seal(sealing.link, sealing.sealer, sealing.rng),
         falls_back: version == Version::Auto,
         alpn: r.alpn.clone(),
         omits_bridge_bit: r.no_bridge_bit,
+        further_urls: further_urls(&url, &r.further_urls)
+            .map_err(|why| ApiError::invalid(format!("further_urls: {why}")))?,
     })
 }
 
+/// Refuses an IP address to which this node may not connect. The node checks every address again before it connects.
+pub fn check_allowed(caller: &Caller, remote: &Remote) -> ApiResult<()> {
+    let Remote::Server(server) = remote else { return Ok(()) };
+    for text in std::iter::once(&server.url).chain(&server.further_urls) {
+        let allowed = url(text)
+            .and_then(|url| caller.outbound.check_host(&url.host, url.scheme.is_tls()).map_err(|why| why.to_string()));
+        allowed.map_err(|why| ApiError::invalid(format!("url: {why}")))?;
+    }
+    Ok(())
+}
+
+fn further_urls(first: &ServerUrl, texts: &[String]) -> Result<Vec<String>, String> {
+    if texts.len() > MAX_FURTHER_URLS {
+        return Err(format!("a link has at most {MAX_FURTHER_URLS}"));
+    }
+    let checked = |text: &String| match url(text)? {
+        url if url.scheme.is_tls() == first.scheme.is_tls() => Ok(url.to_string()),
+        _ => Err("either all URLs of a link have TLS, or none".to_owned()),
+    };
+    texts.iter().map(checked).collect()
+}
+
 /// An error does not repeat the URL, which may contain a secret.
-fn url(caller: &Caller, text: &str) -> Result<ServerUrl, String> {
+fn url(text: &str) -> Result<ServerUrl, String> {
     let url = text.parse::<ServerUrl>().map_err(|error| match error {
         _ if text.contains('@') => "it must not contain a user name or a password",
         ClientError::Url { problem, .. } => problem,
@@ -82,7 +118,6 @@ fn url(caller: &Caller, text: &str) -> Result<ServerUrl, String> {
     if !is_host || !url.path.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Err("its host or its path has a character that is not allowed".to_owned());
     }
-    caller.outbound.check_host(&url.host, url.scheme.is_tls()).map_err(|why| why.to_string())?;
     Ok(ServerUrl { host: url.host.to_ascii_lowercase(), ..url })
 }
 
