@@ -7,12 +7,12 @@ mod conf;
 mod dynamic;
 mod files;
 mod limits;
-mod link_checks;
 mod listeners;
 mod needs;
 mod options;
 mod passwords;
 mod plan;
+mod rights;
 #[cfg(test)]
 mod tests;
 

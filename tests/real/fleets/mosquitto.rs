@@ -3,7 +3,8 @@
 use rookery_broker::mqtt::codec::Version;
 
 use super::*;
-use crate::harness::{Talker, free_address, listening, next_message, refusal, start};
+use crate::dev::until;
+use crate::harness::{Talker, free_address, listening, next_message, reconfigure, refusal, start};
 
 const ACL: &str = "topic read news\n\nuser admin\ntopic #\n\nuser ann\ntopic read home/#\ntopic deny home/safe\n\n\
                    pattern home/%u/#\npattern write state/%c\npattern read end\n";
@@ -69,7 +70,8 @@ async fn crosses(cluster: &Cluster, at: &str, upstream: &mut Client) {
 #[tokio::test]
 #[ignore = "interop: needs mosquitto"]
 async fn clients_see_the_same_messages_and_refusals_after_an_import() {
-    let (cluster, [old, central]) = (start(1).await, [(); 2].map(|()| free_address()));
+    let mut cluster = start(1).await;
+    let [old, central] = [(); 2].map(|()| free_address());
     write(&cluster, "acl", ACL);
     shell(&cluster, "mosquitto_passwd -b -c pw admin root; mosquitto_passwd -b pw ann a.b; mosquitto_passwd -H sha512 -b pw bob sésame").await;
     let common = |port| format!("user root\nset_tcp_nodelay true\nlistener {port} 127.0.0.1\npassword_file pw\n");
@@ -93,7 +95,8 @@ async fn clients_see_the_same_messages_and_refusals_after_an_import() {
     assert_eq!(next_message(&mut upstream).await.1, "1", "the bridge is connected");
     listening(old).await;
 
-    let (old, new) = (old.to_string(), &cluster.info().node(1).mqtt);
+    let old = old.to_string();
+    let new = &cluster.info().node(1).mqtt.clone();
     let before = [story(&cluster, &old, Version::V311).await, story(&cluster, &old, Version::V5).await];
     assert!(
         before[1].contains(&"guest publishes news: false".to_owned())
@@ -102,8 +105,18 @@ async fn clients_see_the_same_messages_and_refusals_after_an_import() {
     crosses(&cluster, &old, &mut upstream).await;
     drop(site);
 
+    let default_broker = "[listeners]\ndefault_broker = \"hello.demo\"";
+    reconfigure(&mut cluster, |it| it.replace("allow = ", "allow = [] # ").replace("[listeners]", default_broker))
+        .await;
     let import = format!("import mosquitto {conf} --anonymous");
+    let needs = admin(&cluster, &format!("{import} --dry-run")).await["needs"].to_string();
+    assert!(needs.contains("outbound.allow with 127.0.0.1/32"), "{needs}");
     assert_eq!(admin(&cluster, &import).await, admin(&cluster, &import).await, "it can be repeated");
+    let link = admin(&cluster, "link describe central-1").await;
+    assert!(link["state"] == "retrying" && link["last_error"].to_string().contains("outbound.allow"), "{link}");
+    reconfigure(&mut cluster, |it| it.replace("allow = []", "allow = [\"127.0.0.1/32\"]")).await;
+    let is_connected = async || admin(&cluster, "link describe central-1").await["state"] == "connected";
+    until("the bridge is connected", is_connected).await.expect("in time");
     assert_eq!([story(&cluster, new, Version::V311).await, story(&cluster, new, Version::V5).await], before);
     crosses(&cluster, new, &mut upstream).await;
     assert!(refusals_of(&cluster, "twice").await.contains("without a will"));

@@ -53,7 +53,10 @@ pub(super) fn client_id_of_user(
     now: UnixMillis,
 ) -> Result<ClientId, Denied> {
     let replaces = state.broker(broker).is_some_and(|it| it.settings.limits.username_replaces_client_id);
-    let wanted = if replaces && !name.is_empty() { name } else { &request.client_id };
+    if replaces && name.is_empty() {
+        return Err(Denied::User("the client sent no user name, which this broker takes as the client ID"));
+    }
+    let wanted = if replaces { name } else { &request.client_id };
     chosen_client_id(wanted, "", now, &SystemRng)
 }
 

@@ -7,11 +7,13 @@ use rookery_base::topics::{DOLLAR_TOPICS, rule_intersection};
 use rookery_proto::admin::Topics;
 
 use super::conf::{Line, first_word};
+use super::rights::{Rule, Rules, topics};
 
 /// Together, these filters match every topic of a mosquitto.
 pub const ALL_TOPICS: [&str; 3] = ["#", DOLLAR_TOPICS, "$SYS/#"];
 /// mosquitto, too, lets clients publish only these topics below `$SYS`.
 const BRIDGE_STATES: &str = "$SYS/broker/connection/+/state";
+const CLIENT_ID: &str = "${clientid}";
 
 /// The rights in such a file.
 #[derive(Debug, Default)]
@@ -33,6 +35,7 @@ impl Rights {
     /// A right that Rookery cannot give is added to `left_out`. A denial that it cannot make is an error.
     pub fn read(lines: &[Line], is_id_the_name: bool, left_out: &mut Vec<String>) -> Result<Self, String> {
         let (mut rights, mut user) = (Self::default(), None);
+        let mut anonymous_patterns = Topics::default();
         for line in lines {
             match (line.key(), user) {
                 (_, _) if line.value().is_empty() => return Err(line.says("a user name or a topic is missing")),
@@ -46,21 +49,54 @@ impl Rights {
                     // A user's name is proven, even if the broker later lets it choose its ID.
                     add(&mut rights.patterns, rule(&with("%c", "%u"), left_out)?);
                     // The name of an anonymous client is known only as its client ID.
-                    add(&mut rights.anonymous, rule(&with("%u", "%c"), &mut Vec::new())?);
+                    add(&mut anonymous_patterns, rule(&with("%u", "%c"), &mut Vec::new())?);
                 }
                 ("pattern", _) => {
                     let rule = rule(line, left_out)?;
                     if !line.value().contains("%u") {
-                        add(&mut rights.anonymous, rule.clone());
+                        add(&mut anonymous_patterns, rule.clone());
                     }
                     add(&mut rights.patterns, rule);
                 }
                 _ => return Err(line.says("a line of an ACL file begins with user, topic or pattern")),
             }
         }
+        if add_patterns(&mut rights.anonymous, anonymous_patterns) {
+            left_out.push(
+                "some topics of anonymous clients, because a `pattern deny` holds for their own topics too".to_owned(),
+            );
+        }
         rights.users.values_mut().chain([&mut rights.anonymous, &mut rights.patterns]).for_each(remove_duplicates);
         Ok(rights)
     }
+}
+
+/// In mosquitto, a client's own topics come before the denials of patterns. Anonymous clients have only one ACL, in which
+/// denials come first. Returns whether it may allow less.
+fn add_patterns(own: &mut Topics, patterns: Topics) -> bool {
+    let has_own_topics = !own.publish.is_empty() || !own.subscribe.is_empty();
+    let has_conflict = has_own_topics && !patterns.deny.is_empty();
+    let pattern_filters = patterns.publish.iter().chain(&patterns.subscribe).chain(&patterns.deny);
+    let has_variable_in_level =
+        pattern_filters.flat_map(|it| it.split('/')).any(|level| level.contains(CLIENT_ID) && level != CLIENT_ID);
+    if !has_conflict || has_variable_in_level {
+        add(own, patterns);
+        return has_conflict;
+    }
+    let in_order = |own: &[String], of_patterns: &[String]| {
+        let lists = [(own, true), (&patterns.deny[..], false), (of_patterns, true)];
+        let rule = |filter: &String, allows| Rule { filter: filter.replace(CLIENT_ID, "%c"), allows };
+        lists.into_iter().flat_map(|(filters, allows)| filters.iter().map(move |it| rule(it, allows))).collect()
+    };
+    let (both, is_narrowed) = topics(&Rules {
+        send: in_order(&own.publish, &patterns.publish),
+        receive: in_order(&own.subscribe, &patterns.subscribe),
+        subscribe: Rule::all().into(),
+    });
+    own.publish = both.publish;
+    own.subscribe = both.subscribe;
+    own.deny.extend(both.deny);
+    is_narrowed
 }
 
 fn rule(line: &Line, left_out: &mut Vec<String>) -> Result<Topics, String> {
@@ -70,7 +106,7 @@ fn rule(line: &Line, left_out: &mut Vec<String>) -> Result<Topics, String> {
         _ => return Err(line.says("the access must be read, write, readwrite or deny")),
     };
     let filter = if line.key() == "pattern" {
-        topic.replace("%u", "${username}").replace("%c", "${clientid}")
+        topic.replace("%u", "${username}").replace("%c", CLIENT_ID)
     } else {
         topic.to_owned()
     };

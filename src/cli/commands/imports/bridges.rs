@@ -1,10 +1,13 @@
 //! Turns a bridge of mosquitto into a link, with a rule for each `topic`.
 
+use std::collections::BTreeSet;
+
+use rookery_admin::resources::links::actions::{check_links, check_rule};
+use rookery_base::rng::SystemRng;
 use rookery_base::text::tidy_pem;
-use rookery_base::topics::{bridge_of_state_topic, validate_filter};
 use rookery_proto::admin::{CreateLinkRequest, LinkRule};
 
-use super::conf::{Files, Line, Section, first_word};
+use super::conf::{Files, Line, Section};
 use super::plan::Plan;
 use crate::cli::args::with_port;
 use crate::cli::commands::links::parse_rule;
@@ -13,7 +16,8 @@ use crate::cli::commands::links::parse_rule;
 const KNOWN: &str = "connection address addresses topic username remote_username password remote_password clientid \
     remote_clientid bridge_cafile bridge_certfile bridge_keyfile bridge_protocol_version bridge_alpn try_private \
     notifications notifications_local_only notification_topic restart_timeout keepalive_interval local_clientid \
-    local_password";
+    local_password cleansession local_cleansession round_robin bridge_tls_use_os_certs \
+    bridge_attempt_unsubscribe";
 /// Where mosquitto publishes the state of a bridge, unless `notification_topic` is set.
 const STATE_TOPIC: &str = "$SYS/broker/connection/${clientid}/state";
 
@@ -26,7 +30,7 @@ impl Plan {
         }
         let mut link = CreateLinkRequest { name: self.free_name(head.value()), ..self.server(files, bridge)? };
         for line in bridge.0.iter().filter(|line| line.key() == "topic") {
-            match rule(line.value()) {
+            match self.rule(line.value()) {
                 Ok(rule) => link.rules.push(rule),
                 Err(why) => self.left_out.push(line.says(why)),
             }
@@ -37,32 +41,75 @@ impl Plan {
             self.left_out.push(head.says(format!("bridge {}: it has no topic that a link can carry", head.value())));
             return Ok(());
         }
-        if !is_off(bridge, "notifications") {
-            link.state_topic = bridge.value("notification_topic").unwrap_or(STATE_TOPIC).to_owned();
-            link.state_local_only = matches!(bridge.value("notifications_local_only"), Some("true" | "1"));
+        if !is_off(bridge, "bridge_attempt_unsubscribe") {
+            let effect = "mosquitto unsubscribes from it for a later `out` rule, but the link gets its messages";
+            self.left_out.extend(cancelled(&link.rules).map(|filter| head.says(format!("{filter}: {effect}"))));
         }
-        let CreateLinkRequest { name, url, mqtt_version, client_id, rules, .. } = &link;
-        let id = if client_id.is_empty() { "a new client ID".to_owned() } else { format!("client ID {client_id}") };
-        let rules = rules.iter().map(|it| format!("{}{} {}", it.local_prefix, it.filter, it.direction));
-        self.makes.push(format!("link {name}: {}; {url}, MQTT {mqtt_version}, {id}", Vec::from_iter(rules).join(", ")));
+        // In mosquitto, the first matching rule that has a prefix gives a message its topic.
+        link.rules.sort_by_key(|rule| rule.local_prefix.is_empty() && rule.remote_prefix.is_empty());
+        if !is_off(bridge, "notifications") {
+            self.add_state_topic(&mut link, bridge)?;
+        }
+        self.makes.push(described(&link));
         self.links.push(link);
+        Ok(())
+    }
+
+    /// Stops at a link that the cluster would refuse, so that the dry run does too.
+    pub(super) fn check_bridges(&self) -> Result<(), String> {
+        check_links(&self.links, &self.broker_limits, &SystemRng)
+            .map_err(|why| format!("{why}; correct that, or add --no-bridges"))
+    }
+
+    /// The rule for the value of a `topic` option.
+    fn rule(&self, text: &str) -> Result<LinkRule, String> {
+        let rule = parse_rule(text)?;
+        check_rule(&rule, &self.broker_limits).map_err(|why| why.to_string())?;
+        Ok(LinkRule { qos: rule.qos.or(Some(0)), ..rule })
+    }
+
+    fn add_state_topic(&mut self, link: &mut CreateLinkRequest, bridge: &Section) -> Result<(), String> {
+        let with_state = CreateLinkRequest {
+            state_topic: bridge.value("notification_topic").unwrap_or(STATE_TOPIC).to_owned(),
+            state_local_only: bridge.flag("notifications_local_only")?,
+            ..link.clone()
+        };
+        match check_links(std::slice::from_ref(&with_state), &self.broker_limits, &SystemRng) {
+            Ok(()) => *link = with_state,
+            // If the link has another fault, that stops the plan later.
+            Err(why) => self.left_out.push(bridge.0[0].says(format!("the notifications of {why}"))),
+        }
         Ok(())
     }
 
     fn server(&mut self, files: &dyn Files, bridge: &Section) -> Result<CreateLinkRequest, String> {
         let address =
             bridge.line(&["address", "addresses"]).ok_or_else(|| bridge.0[0].says("the bridge has no address"))?;
-        let (first, others) = first_word(address.value());
-        self.left_out.extend((!others.is_empty()).then(|| address.says("all addresses but the first")));
         let text = |keys: &[&str]| bridge.line(keys).map_or("", Line::value).to_owned();
         let pem = |key| bridge.value(key).map_or(Ok(String::new()), |name| files.text(name).map(|it| tidy_pem(&it)));
-        let has_tls = bridge.line(&["bridge_cafile", "bridge_capath", "bridge_tls_use_os_certs"]).is_some();
+        let has_tls =
+            bridge.line(&["bridge_cafile", "bridge_capath"]).is_some() || bridge.flag("bridge_tls_use_os_certs")?;
+        let scheme = if has_tls { "mqtts" } else { "mqtt" };
+        let addresses = address.value().split_whitespace().take_while(|it| !it.starts_with('#'));
+        let mut urls = addresses.map(|it| format!("{scheme}://{}", host_and_port(it)));
+        let url = urls.next().unwrap_or_default();
+        let further_urls = Vec::from_iter(urls);
+        if !further_urls.is_empty() && !bridge.flag("round_robin")? {
+            self.left_out
+                .push(address.says("the return to the first address: a link stays at an address until it fails"));
+        }
+        if let Some(line) = bridge.line(&["bridge_protocol_version"]).filter(|it| it.value() == "mqttv31") {
+            self.left_out.push(line.says("MQTT 3.1: the link uses 3.1.1"));
+        }
         // A bundle of all public authorities is too large, and nodes trust those anyway.
         let ca =
             Some(pem("bridge_cafile")?).filter(|it| it.matches("BEGIN CERTIFICATE").count() < 50).unwrap_or_default();
         let is_old = bridge.value("bridge_protocol_version") != Some("mqttv50");
         Ok(CreateLinkRequest {
-            url: format!("{}://{}", if has_tls { "mqtts" } else { "mqtt" }, with_port(first, 1883)),
+            url,
+            further_urls,
+            allow_later: true,
+            clean_session: clean_session(bridge)?.to_owned(),
             mqtt_version: if is_old { "3.1.1" } else { "5.0" }.to_owned(),
             client_id: text(&["remote_clientid", "clientid"]),
             user_name: text(&["remote_username", "username"]),
@@ -88,22 +135,45 @@ impl Plan {
     }
 }
 
+/// mosquitto writes an IPv6 address without brackets, and always with its port.
+fn host_and_port(address: &str) -> String {
+    match address.rsplit_once(':') {
+        Some((host, port)) if host.contains(':') && !host.starts_with('[') => format!("[{host}]:{port}"),
+        _ => with_port(address, 1883),
+    }
+}
+
 fn is_off(bridge: &Section, option: &str) -> bool {
     matches!(bridge.value(option), Some("false" | "0"))
 }
 
-/// The rule for the value of a `topic` option.
-fn rule(text: &str) -> Result<LinkRule, String> {
-    let rule = parse_rule(text)?;
-    let [local, remote] = [&rule.local_prefix, &rule.remote_prefix].map(|prefix| format!("{prefix}{}", rule.filter));
-    for filter in [&local, &remote] {
-        validate_filter(filter).map_err(|why| format!("the filter {filter:?}: {why}"))?;
-        if filter.starts_with("$share/") {
-            return Err("a link reads no shared subscription".to_owned());
-        }
-    }
-    if local.split('/').next() == Some("$SYS") && bridge_of_state_topic(&local).is_none() {
-        return Err("a link carries nothing from or to this broker's $SYS".to_owned());
-    }
-    Ok(LinkRule { qos: rule.qos.or(Some(0)), ..rule })
+/// The remote filters of incoming rules whose last rule is `out`.
+fn cancelled(rules: &[LinkRule]) -> impl Iterator<Item = String> {
+    let remote = |rule: &LinkRule| format!("{}{}", rule.remote_prefix, rule.filter);
+    let incoming = BTreeSet::from_iter(rules.iter().filter(|it| it.direction != "out").map(remote));
+    incoming.into_iter().filter(move |filter| {
+        rules.iter().rfind(|it| remote(it) == *filter).is_some_and(|last| last.direction == "out")
+    })
+}
+
+/// Where mosquitto keeps no messages for the bridge during an outage.
+fn clean_session(bridge: &Section) -> Result<&'static str, String> {
+    let is_remote = bridge.flag("cleansession")?;
+    let is_local =
+        if bridge.value("local_cleansession").is_some() { bridge.flag("local_cleansession")? } else { is_remote };
+    Ok(match (is_local, is_remote) {
+        (false, false) => "none",
+        (true, false) => "local",
+        (false, true) => "remote",
+        (true, true) => "both",
+    })
+}
+
+fn described(link: &CreateLinkRequest) -> String {
+    let CreateLinkRequest { name, url, further_urls, mqtt_version, client_id, rules, clean_session, .. } = link;
+    let rules = Vec::from_iter(rules.iter().map(|it| format!("{}{} {}", it.local_prefix, it.filter, it.direction)));
+    let urls = Vec::from_iter(std::iter::once(url).chain(further_urls).cloned()).join(" or ");
+    let id = if client_id.is_empty() { "a new client ID".to_owned() } else { format!("client ID {client_id}") };
+    let clean = if clean_session == "none" { String::new() } else { format!(", clean session: {clean_session}") };
+    format!("link {name}: {}; {urls}, MQTT {mqtt_version}, {id}{clean}", rules.join(", "))
 }

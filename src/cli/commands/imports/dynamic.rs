@@ -1,7 +1,5 @@
 //! The JSON file of mosquitto's plugin for dynamic security. Each client becomes a user with the rights of its roles.
 
-mod rights;
-
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -10,10 +8,10 @@ use rookery_proto::admin::{ImportedUser, Topics};
 use serde::Deserialize;
 use serde_json::Value;
 
-use self::rights::{Rule, Rules, topics};
 use super::Choices;
 use super::passwords::checked_hash;
 use super::plan::{some_of, stopped};
+use super::rights::{Rule, Rules, topics};
 
 /// The names of all members are in lower case, because mosquitto ignores their case.
 #[derive(Deserialize)]

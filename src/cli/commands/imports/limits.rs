@@ -2,7 +2,7 @@
 
 use rookery_admin::resources::brokers::actions::limits::parse;
 use rookery_base::limits::{MAX_PACKET_BYTES, USUAL_PACKET_BYTES};
-use rookery_metadata::MIN_PACKET_BYTES;
+use rookery_metadata::{BrokerLimits, MIN_PACKET_BYTES, Preset};
 
 use super::conf::{Section, first_word};
 use super::plan::Plan;
@@ -10,6 +10,10 @@ use super::plan::Plan;
 /// mosquitto has no such limits. For a broker, 0 means "unlimited" or the maximum.
 const UNLIMITED: [&str; 5] =
     ["subscriptions_per_client", "sessions", "session_filter_bytes", "retained_messages", "retained_bytes"];
+/// Nor does it have these restrictions, which the preset `beta` or an administrator may have set. They get their defaults.
+const AS_STANDARD: &str = "client_id_bytes username_bytes username_is_client_id topic_bytes packets_per_s bytes_per_s \
+    publishes_per_s keep_alive_min_s subscribers_per_filter queue_age_s wildcards shared_subscriptions subscription_ids \
+    user_properties wills";
 /// mosquitto's fixed limit of slashes in a topic.
 const TOPIC_SLASHES: u64 = 200;
 /// `message_size_limit` counts only the payload. This is the room for the topic and the properties.
@@ -19,7 +23,7 @@ const MAX_U32: u64 = u32::MAX as u64;
 
 impl Plan {
     /// `listeners` has the options of each imported listener. If they differ, the highest limit counts.
-    pub(super) fn add_limits(&mut self, listeners: &[&Section]) -> Result<(), String> {
+    pub(super) fn add_limits(&mut self, listeners: &[&Section], links: usize) -> Result<(), String> {
         let options = listeners[0];
         let of_listeners = |keys: &[&str]| -> Result<Option<Vec<u64>>, String> {
             let all = listeners.iter().map(|it| number(it, keys)).collect::<Result<Vec<_>, _>>()?;
@@ -31,6 +35,8 @@ impl Plan {
         let on_listeners = of_listeners(&["max_connections"])?.filter(|all| !all.contains(&0));
         let on_listeners = on_listeners.map(|all| all.iter().map(|it| it.min(&MAX_U32)).sum::<u64>());
         let connections = on_listeners.into_iter().chain(positive(options, "global_max_connections")?).min();
+        // A link counts as a connection, but a bridge of mosquitto does not.
+        let connections = connections.map(|clients| clients + links as u64);
         let mut limits = vec![
             ("packet_bytes", self.packet_bytes(options)?),
             ("queue_messages", number(options, &["max_queued_messages"])?.map_or(0, |it| or_unlimited(it, MAX_U32))),
@@ -57,9 +63,20 @@ impl Plan {
         let words = switches.map(|(limit, is_on)| (limit, if is_on { "on" } else { "off" }.to_owned()));
         let texts = Vec::from_iter(numbers.chain(words));
         let shown = Vec::from_iter(texts.iter().map(|(limit, value)| format!("{limit}={value}")));
-        self.makes.push(format!("limits (0 is unlimited or the maximum): {}", shown.join(", ")));
+        self.makes.push(format!(
+            "limits (0 is unlimited or the maximum): {}; no limits on rates or features",
+            shown.join(", ")
+        ));
         self.limits = texts.into_iter().map(|(limit, value)| (limit.to_owned(), value)).collect();
-        parse(&self.limits).map(drop).map_err(|why| format!("a limit cannot be carried over: {why}"))
+        let standard = BrokerLimits::of(Preset::Standard);
+        for limit in standard.entries().into_iter().filter(|it| AS_STANDARD.split(' ').any(|key| key == it.key)) {
+            let text = limit.words.get(limit.value as usize).map_or(limit.value.to_string(), ToString::to_string);
+            self.limits.insert(limit.key.to_owned(), text);
+        }
+        let refused = |why: String| format!("a limit cannot be carried over: {why}");
+        let changes = parse(&self.limits).map_err(|why| refused(why.to_string()))?;
+        self.broker_limits = standard.with(&changes).map_err(|why| refused(why.to_string()))?;
+        Ok(())
     }
 
     fn packet_bytes(&mut self, options: &Section) -> Result<u64, String> {
@@ -70,6 +87,10 @@ impl Plan {
             && wanted.is_some_and(|wanted| wanted != bytes)
         {
             self.left_out.push(line.says(format!("{}: the nearest possible packet_bytes is {bytes}", line.key())));
+        }
+        if let Some(line) = options.line(&["message_size_limit"]).filter(|_| for_payload.is_some()) {
+            let effect = format!("a packet may have {bytes} bytes, and a larger one disconnects its client");
+            self.left_out.push(line.says(format!("message_size_limit: {effect}")));
         }
         if bytes > USUAL_PACKET_BYTES as u64 {
             self.needs.push("an API token that covers the whole cluster, for packet_bytes above 1 MiB".to_owned());

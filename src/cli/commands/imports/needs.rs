@@ -41,8 +41,8 @@ impl Plan {
     }
 
     pub(super) fn add_link_needs(&mut self) -> Result<(), String> {
-        for link in &self.links {
-            let url = link.url.parse::<ServerUrl>().map_err(|why| format!("bridge {}: {why}", link.name))?;
+        for url in self.links.iter().flat_map(|link| std::iter::once(&link.url).chain(&link.further_urls)) {
+            let url = url.parse::<ServerUrl>().map_err(|why| why.to_string())?;
             let is_tls = url.scheme.is_tls();
             let host = &url.host;
             let need = match host.parse::<IpAddr>() {

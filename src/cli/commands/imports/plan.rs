@@ -9,12 +9,11 @@ use rookery_admin::resources::credentials::actions::auth_type::AuthChange;
 use rookery_admin::resources::users::actions::checked;
 use rookery_base::level::Level;
 use rookery_base::text::tidy_pem;
-use rookery_metadata::{AccessRules, Anonymous, MAX_USERS};
+use rookery_metadata::{AccessRules, Anonymous, BrokerLimits, MAX_USERS};
 use rookery_proto::admin::{CreateLinkRequest, ImportedUser, Topics, UpdateAccessRequest, UpdateBrokerRequest};
 
 use super::acl::Rights;
 use super::conf::{Conf, Files, lines};
-use super::link_checks::check_links;
 use super::listeners::{Certificates, Chosen, Rules};
 use super::{Choices, dynamic, passwords};
 
@@ -44,6 +43,8 @@ pub struct Plan {
     /// The addresses of the imported listeners.
     pub addresses: Vec<String>,
     pub(super) has_bridges: bool,
+    /// The limits that the broker has afterwards, as far as they decide about its links.
+    pub(super) broker_limits: BrokerLimits,
 }
 
 impl Plan {
@@ -70,14 +71,15 @@ impl Plan {
         }
         plan.add_clients(files, &chosen, choices)?;
         plan.add_listener_needs(&chosen.listeners)?;
-        plan.add_limits(&Vec::from_iter(chosen.listeners.iter().map(|it| &it.options)))?;
+        let links = if has_bridges { conf.bridges.len() } else { 0 };
+        plan.add_limits(&Vec::from_iter(chosen.listeners.iter().map(|it| &it.options)), links)?;
         for bridge in &conf.bridges {
             match !choices.no_bridges {
                 true => plan.add_bridge(files, bridge)?,
                 false => plan.left_out.push(bridge.0[0].says(format!("bridge {}", bridge.0[0].value()))),
             }
         }
-        check_links(&plan.links).map_err(|why| format!("{why}; correct that, or add --no-bridges"))?;
+        plan.check_bridges()?;
         plan.add_link_needs()?;
         plan.left_out.extend(conf.skipped);
         plan.left_out.push("retained messages and stored sessions".to_owned());

@@ -49,7 +49,7 @@ fn a_plan_says_what_it_makes_and_what_it_leaves_out() {
             "ACL for all users: publish ${username}/${clientid}; subscribe ${clientid}",
             "anonymous clients: subscribe news, ${clientid}",
             "forbidden messages are dropped, and their clients stay connected",
-            "link to-hq-1: a/# both, b out, x in; mqtt://hq:1883, MQTT 3.1.1, client ID site",
+            "link to-hq-1: a/# both, x in, b out; mqtt://hq:1883, MQTT 3.1.1, client ID site",
         ]
     );
     assert_eq!(plan.left_out[..1], ["the topics of users without a password: bob",]);
@@ -93,6 +93,20 @@ fn what_would_give_clients_more_rights_is_refused() {
 }
 
 #[test]
+fn the_topics_of_anonymous_clients_come_before_the_denials_of_patterns() {
+    let anonymous = |acl| {
+        let plan = plan("include_dir d\nallow_anonymous true\nlistener 1", acl).unwrap();
+        let topics = plan.access.anonymous_topics.unwrap();
+        (topics.subscribe, topics.deny, plan.left_out[0].starts_with("some topics of anonymous"))
+    };
+    let texts = |all: &[&str]| Vec::from_iter(all.iter().map(ToString::to_string));
+    let exact = "topic read a/#\ntopic deny a/x\npattern deny +/safe\npattern read b/+\npattern read %c/in/+";
+    assert_eq!(anonymous(exact), (texts(&["${clientid}/in/+", "a/#", "b/+"]), texts(&["a/x", "b/safe"]), false));
+    let narrowed = "topic read a/safe/1\npattern deny a/safe/#\npattern read a/#";
+    assert_eq!(anonymous(narrowed), (texts(&["a/#", "a/safe/1"]), texts(&["a/safe/#"]), true));
+}
+
+#[test]
 fn the_plugins_and_listener_options_of_2_1_are_carried_over() {
     let conf = "allow_anonymous true\nplugin_load users /lib/mosquitto_password_file.so\nplugin_opt_password_file pw\n\
                 plugin_load rights C:\\Program Files\\mosquitto_acl_file.dll\nplugin_opt_acl_file acl\n\
@@ -116,6 +130,8 @@ fn limits_are_those_of_mosquitto_even_where_it_has_none() {
         ("", "packet_bytes", "16777216"),
         ("", "session_expiry_max_s", "4294967295"),
         ("", "subscriptions_per_client", "0"),
+        ("", "packets_per_s", "0"),
+        ("", "wildcards", "on"),
         ("message_size_limit 100000\nmax_packet_size 200000", "packet_bytes", "104096"),
         ("max_packet_size 100", "packet_bytes", "8192"),
         ("max_queued_messages 0", "queue_messages", "4294967295"),
@@ -124,6 +140,7 @@ fn limits_are_those_of_mosquitto_even_where_it_has_none() {
         ("retain_available false", "retain", "off"),
         ("listener 1\nmax_connections 5\nlistener 2\nmax_connections 7", "connections_per_node", "12"),
         ("listener 1\nmax_connections 5\nlistener 2\nmax_connections -1", "connections_per_node", "0"),
+        ("max_connections 5\nconnection c\naddress a\ntopic t", "connections_per_node", "6"),
         ("use_username_as_clientid true", "username_replaces_client_id", "on"),
     ] {
         assert_eq!(plan(&format!("password_file pw\n{options}"), "").unwrap().limits[limit], value, "{options}");
@@ -138,12 +155,39 @@ fn a_bridge_that_the_cluster_would_refuse_stops_the_plan() {
     let many = String::from_iter((0..17).map(|n| format!("connection c{n}\naddress a\ntopic t\n")));
     for (conf, why) in [
         (many.as_str(), "at most 16"),
-        ("connection c\naddress a\ntopic t\nbridge_cafile pw", "bridge_cafile: "),
-        ("connection c\naddress ${HOST}\ntopic t", "HOST:PORT"),
+        (&format!("connection c\naddress a\n{}", "topic t\n".repeat(129)), "at most 128 rules"),
+        (&format!("connection c\naddress a\n{}", format!("topic {}\n", "t".repeat(500)).repeat(100)), "40960 bytes"),
+        (&"connection c\naddress a\nclientid c\ntopic t\n".repeat(2), "the same client ID"),
+        ("connection c\naddress a\ntopic t\nbridge_cafile pw", "ca: "),
+        ("connection c\naddress ${HOST}\ntopic t", "url: "),
     ] {
         let said = plan(conf, "").unwrap_err();
         assert!(said.contains(why), "{said}");
     }
+}
+
+#[test]
+fn a_bridge_keeps_its_addresses_and_sessions_and_names_the_rest() {
+    let conf = "connection c\naddress 10.0.0.7 fd00::7:1884\ncleansession true\nlocal_cleansession false\n\
+                notification_topic $SYS/up\ntopic t\ntopic $events/# in\nconnection d\naddress b\ntopic u in\ntopic u";
+    let plan = plan(conf, "").unwrap();
+    let link = &plan.links[0];
+    assert_eq!([&link.url, &link.further_urls[0]], ["mqtt://10.0.0.7:1883", "mqtt://[fd00::7]:1884"]);
+    assert_eq!([&link.clean_session, &plan.links[1].clean_session], ["remote", "none"]);
+    assert!(link.state_topic.is_empty() && link.rules.len() == 1);
+    let said = [plan.left_out, plan.needs].concat().join("\n");
+    for named in ["return to the first", "$events/#", "notifications of link c-1", "u: mosquitto unsub", "fd00::7/128"]
+    {
+        assert!(said.contains(named), "{named} is not in {said}");
+    }
+}
+
+#[test]
+fn an_argon2_hash_is_imported_unless_it_is_too_costly() {
+    let line = |name, kib| format!("{name}:$argon2id$v=19$m={kib},t=1,p=1$c2FsdHNhbHQ$AAAAAAAAAAAAAAAAAAAAAA\n");
+    let plan = plan("password_file acl", &(line("ann", 47_104) + &line("bob", 1 << 20))).unwrap();
+    assert!(plan.users.len() == 1 && plan.users[0].hash.starts_with("$argon2id$"));
+    assert!(plan.left_out[0].contains("\"bob\": the hash is too slow"), "{:?}", plan.left_out);
 }
 
 #[test]

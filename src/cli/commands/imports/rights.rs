@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use rookery_base::topics::rule_intersection;
 use rookery_proto::admin::Topics;
 
-use crate::cli::commands::imports::acl::{ALL_TOPICS, writable};
+use super::acl::{ALL_TOPICS, writable};
 
 /// Its filter may have the level `%c`.
 #[derive(Clone, Debug)]
