@@ -2,6 +2,7 @@
 
 mod certificates;
 mod mosquitto;
+mod seeded;
 mod servers;
 mod shares;
 mod sizes;
