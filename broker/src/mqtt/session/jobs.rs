@@ -10,8 +10,8 @@ use bytes::Bytes;
 use rookery_base::clock::Moment;
 use rookery_base::ids::GroupId;
 use rookery_base::topics::Partition;
-use rookery_shard::worker_api::{ConsumerOrder, Job, JobCredit, JobId};
-use rookery_shard::{Failure, is_will_key};
+use rookery_shard::Failure;
+use rookery_shard::worker_api::{ConsumerOrder, Job, JobCredit, JobId, JobTerms};
 
 use self::failures::Answers;
 pub use self::failures::{Departure, JobRules};
@@ -42,22 +42,31 @@ pub struct TakenJob {
     cost: JobCredit,
     /// How often a client has got it before.
     deliveries: u32,
-    /// See [`rookery_shard::Matching::share_key`].
+    /// See [`JobTerms`].
     key: u32,
+    has_qos: bool,
     rules: JobRules,
 }
 
 impl TakenJob {
     /// A job for the consumer `number`.
     pub fn of(number: u32, job: &Job, rules: JobRules) -> Self {
-        let (deliveries, key) = job.terms.map_or((0, 0), |terms| (terms.attempts.deliveries, terms.key));
-        Self { number, id: job.id, cost: JobCredit::of(&job.body), deliveries, key, rules }
+        let JobTerms { key, attempts, has_qos, .. } = job.terms.unwrap_or_default();
+        Self {
+            number,
+            id: job.id,
+            cost: JobCredit::of(&job.body),
+            deliveries: attempts.deliveries,
+            key,
+            has_qos,
+            rules,
+        }
     }
 
-    /// Whether this birth message must be delivered again if `other` is. Without a will key, any earlier job may be its will.
+    /// Whether this birth message must be delivered again if `other` is. Without a key, any earlier job may be its will.
     fn follows(&self, other: &Self) -> bool {
         let is_earlier = other.number == self.number && other.id.position < self.id.position;
-        is_earlier && (other.key == self.key || !is_will_key(self.key))
+        is_earlier && (other.key == self.key || self.key == 0)
     }
 }
 
@@ -186,9 +195,7 @@ impl Jobs {
 
     /// A job that was `published` with this QoS is sent with QoS 0.
     fn send_at_most_once(&mut self, job: TakenJob, published: QoS, sent: &Unacknowledged) {
-        // Only named queues have other messages of QoS 0 than birth messages.
-        let is_of_group = self.consumers.get(&job.number).is_some_and(|it| it.source.partition.is_none());
-        if (is_of_group || is_will_key(job.key)) && published == QoS::AtMostOnce {
+        if job.has_qos && published == QoS::AtMostOnce {
             self.births.push(job);
             self.finish_births(sent);
         } else {

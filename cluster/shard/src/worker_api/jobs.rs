@@ -120,6 +120,8 @@ pub struct JobTerms {
     /// Whether an earlier connection of the consumer's session may have begun its QoS 2 delivery. Then the consumer cannot
     /// give it back.
     pub may_have_begun: bool,
+    /// Whether it is queued with QoS 1 or 2. If it was published with QoS 0 all the same, it is a birth message.
+    pub has_qos: bool,
 }
 
 /// A session joins a shared subscription, or leaves it.

@@ -1,6 +1,6 @@
 //! Birth messages: a device whose will is "offline" says "online" with QoS 0, on the same topic (P10).
 
-use rookery_base::topics::{NamedQueue, QueueOptions};
+use rookery_base::topics::{NamedQueue, QueueOptions, ShareStrategy};
 
 use super::*;
 use crate::core::tests::jobs::{JOBS, jobs_queue};
@@ -150,20 +150,27 @@ fn the_member_that_has_a_will_gets_the_birth_message() {
 
 #[test]
 fn a_birth_message_follows_a_will_that_the_consumer_of_a_named_queue_has_rejected() {
-    let mut w = World::new();
-    let options = QueueOptions { retries_on_error: true, ..QueueOptions::default() };
-    w.set_queue(&NamedQueue { filter: "t".into(), ..jobs_queue(1, options) });
-    let conn = w.join(Connect::new(Version::V5, "s"));
-    subscribe(&mut w, conn, JOBS, AtLeastOnce);
-    w.settle(Vec::new());
-    flap(&mut w, AtLeastOnce);
-    let sent = w.sent(conn, Version::V5);
-    let [Packet::Publish(will), _] = &sent[..] else { panic!("{sent:?}") };
-    w.send(conn, &Packet::Puback(Ack::new(will.packet_id.expect("qos 1"), ReasonCode::UNSPECIFIED_ERROR)));
-    for _ in 0..5 {
-        w.pass(Duration::from_secs(1));
+    for strategy in [ShareStrategy::RoundRobin, ShareStrategy::HashTopic, ShareStrategy::HashClient] {
+        let mut w = World::new();
+        let options = QueueOptions { retries_on_error: true, ..QueueOptions::default() };
+        w.set_queue(&NamedQueue { filter: "t".into(), ..jobs_queue(1, options) });
+        w.configure(|settings| settings.shared_strategy = strategy);
+        let conn = w.join(Connect::new(Version::V5, "s"));
+        subscribe(&mut w, conn, JOBS, AtLeastOnce);
+        w.settle(Vec::new());
+        let admitted = Admitted { settings: w.view.settings.clone(), ..World::admitted("device") };
+        let lost = device_as(&mut w, admitted.clone(), AtLeastOnce);
+        w.run(Input::Closed { conn: lost });
+        let returned = device_as(&mut w, admitted, AtLeastOnce);
+        w.send(returned, &online());
+        let sent = w.sent(conn, Version::V5);
+        let [Packet::Publish(will), _] = &sent[..] else { panic!("{sent:?}") };
+        w.send(conn, &Packet::Puback(Ack::new(will.packet_id.expect("qos 1"), ReasonCode::UNSPECIFIED_ERROR)));
+        for _ in 0..5 {
+            w.pass(Duration::from_secs(1));
+        }
+        assert_eq!(messages(&mut w, conn), ["offline 1", "online 0"], "{strategy:?}");
     }
-    assert_eq!(messages(&mut w, conn), ["offline 1", "online 0"]);
 }
 
 #[test]

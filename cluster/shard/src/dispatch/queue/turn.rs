@@ -169,7 +169,7 @@ impl Dispatcher {
             self.moving.insert(at.position, known);
             return;
         };
-        let job = job_of(at, body, self.terms_of(&known, false));
+        let job = job_of(at, body, self.terms_of(&known, tag));
         let cost = JobCredit::of(&job.body);
         let member = self.members.get_mut(key).expect("the destination is a member");
         if let Some(to) = member.session().filter(|_| Delivery::of_tag(tag).qos == 2) {
@@ -184,15 +184,16 @@ impl Dispatcher {
         }
     }
 
-    fn terms_of(&self, job: &Known, may_have_begun: bool) -> Option<JobTerms> {
+    fn terms_of(&self, job: &Known, tag: u64) -> Option<JobTerms> {
         let has_terms = self.committed.as_ref().is_some_and(|it| it.has_terms);
-        has_terms.then_some(JobTerms { key: job.key, attempts: job.attempts, may_have_begun })
+        let has_qos = Delivery::of_tag(tag).qos > 0;
+        has_terms.then_some(JobTerms { key: job.key, attempts: job.attempts, may_have_begun: false, has_qos })
     }
 
     /// Gives an assigned job to its member, if that waits for it.
     fn pass_assigned(&mut self, at: Key, message: Message, queue: &Queue, jobs: &mut Vec<(MemberKey, Job)>) {
         let job = known(at.position, &message, queue);
-        let terms = self.terms_of(&job, false);
+        let terms = self.terms_of(&job, message.tag);
         // An earlier leader may have assigned it.
         if self.take_from_backlog(at.position).is_some() || self.is_next_unread(at.position, queue) {
             if !self.known_ahead.contains(&at.position) {
