@@ -73,7 +73,7 @@ pub struct LinkOptions {
     pub clean_session: CleanSession,
 }
 
-/// The brokers at which a link's session ends with its connection, so that no messages wait there during an outage.
+/// Where a link uses a clean session. That broker queues no messages for the link during an outage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CleanSession {
     #[default]

@@ -1,4 +1,4 @@
-//! The rules of a link: which messages it forwards, and how it maps their topics.
+//! A link's rules select the messages to forward and rewrite their topics.
 
 use std::fmt;
 

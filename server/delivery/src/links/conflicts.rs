@@ -1,6 +1,6 @@
 //! Finds the retained topics that both brokers have written at the same time. PURE.
 //!
-//! Each broker then gets the other one's value last, so they have swapped them. The link cannot tell that from two writes
+//! The two messages cross, and each overwrites the other broker's value. The link cannot tell that from two writes
 //! that follow each other closely. In both cases it is right to send the own broker's value to the other broker, if that
 //! value came from there. So the other broker wins a conflict, and a false alarm only repeats a message.
 

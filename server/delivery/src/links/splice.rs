@@ -53,7 +53,7 @@ pub struct Terms {
     pub max_packet: usize,
     pub retains: bool,
     pub has_subscription_ids: bool,
-    /// How many unfinished messages it takes beyond those that the other side may send.
+    /// The part of this broker's Receive Maximum that is reserved for repairs of retained messages.
     pub spare_window: u16,
 }
 

@@ -225,7 +225,7 @@ impl<'a> Comparison<'a> {
         message.retain && has_old_value && is_two_way && !is_queued && !bridge.cleansession
     }
 
-    /// Applies one difference after the other to mosquitto's arrivals, until they are those at Rookery.
+    /// Whether the allowed differences explain why the client got other messages from Rookery than from mosquitto.
     fn are_arrivals_allowed(&mut self, message: &Message, receiver: &Device, both: [Vec<Arrival>; 2]) -> bool {
         let [mut expected, mut imported] = both.map(|mut arrivals| {
             if message.retain {

@@ -1,7 +1,7 @@
 //! A connected client that keeps what it gets, and can wait for markers.
 //!
 //! A marker is a message below `$mark`, whose payload names it. MQTT orders only messages of the same QoS. So a publisher
-//! sends a marker with each QoS that it has used, and whoever has these also has that publisher's earlier messages.
+//! sends a marker with each QoS that it has used. Once a subscriber has all markers, the earlier messages have arrived too.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -47,7 +47,7 @@ impl Member {
         Ok(Self { client, connack, markers: BTreeSet::new(), received: Vec::new() })
     }
 
-    /// Finishes its handshakes first, so that the DISCONNECT is the next packet that the broker reads from it.
+    /// Completes open handshakes first, so that no other packet comes before the DISCONNECT.
     pub async fn leave(mut self) -> Outcome<()> {
         // The answer to the first ping may follow a PUBREL, whose PUBCOMP precedes the second.
         for _ in 0..2 {

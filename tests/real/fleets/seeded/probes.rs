@@ -157,7 +157,7 @@ impl<'a> Prober<'a> {
     }
 }
 
-/// Only the observer may be connected. mosquitto 2.0.11 miscounts its connections after one has ended, so this comes first.
+/// Only the observer may be connected. Run this probe first: mosquitto 2.0.11 miscounts connections after a disconnect.
 pub async fn full_listener(setup: &Setup, at: SocketAddr) -> Outcome<Option<(Probe, String)>> {
     let Limits { max_connections: Some(most), name_is_client_id: false, .. } = setup.limits else { return Ok(None) };
     let connect =
