@@ -1,6 +1,6 @@
 //! Tests of the simulator itself. Each breaks something that the nodes rely on, and a check must notice.
 
-use rookery_base::disk::Disk;
+use rookery_base::disk::{Disk, read_all};
 
 use super::r02_renewal::take_over_with_drift;
 use super::*;
@@ -28,11 +28,11 @@ fn finds_a_log_that_has_lost_what_was_durable() {
     scene(|s| {
         let (disk, folder) = (s.machine(A).disk.clone(), s.machine(A).config.node.data_dir.join("shards"));
         let name = disk.list(&folder).unwrap().into_iter().rfind(|name| name.ends_with(".seg")).expect("a segment");
-        let length = disk.open(&folder.join(&name)).unwrap().len().unwrap();
+        let length = read_all(&*disk.open(&folder.join(&name)).unwrap()).unwrap().iter().rposition(|byte| *byte != 0);
         s.kept("kay", B);
         s.run(100);
         s.cut_power(A);
-        disk.open(&folder.join(&name)).unwrap().set_len(length).unwrap();
+        disk.open(&folder.join(&name)).unwrap().set_len(length.unwrap() as u64 + 1).unwrap();
         s.start(A);
         s.run_until(ms(100), |_| false);
         s.has_found("which was durable");

@@ -20,6 +20,10 @@ use super::replay::segment_path;
 use super::{Item, Segment, SegmentLogConfig, Shared, State};
 use crate::log::Durable;
 
+/// A segment's file is lengthened in so many steps, ahead of the writes. A sync costs about half as much again if the
+/// length of the file has changed.
+const LENGTH_STEPS: u64 = 256;
+
 /// An entry that the cleaner writes again, with its old location.
 pub(super) struct Move {
     pub(super) group: GroupId,
@@ -41,6 +45,8 @@ pub(super) struct Writer {
     /// Offset of the segment's first batch after the checkpoint, and of the next batch.
     start: u64,
     end: u64,
+    /// The file has at least this length. What follows `end` is zeros.
+    length: u64,
     next_batch: u64,
     mark: Mark,
     cleaner: Cleaner,
@@ -106,6 +112,7 @@ impl Writer {
             file,
             start: 0,
             end,
+            length: end,
             next_batch,
             mark,
             cleaner: Cleaner::default(),
@@ -234,12 +241,15 @@ impl Writer {
         self.header.seal(kind, self.next_batch, &mut self.buffer);
         let has_vote = records.iter().any(|(_, record)| matches!(record, Record::Vote(_)));
         let sync = |()| if Mutant::AcknowledgeBeforeSync.is_on() && !has_vote { Ok(()) } else { self.file.sync_data() };
-        let written = self.file.write_at(self.end, &self.buffer).and_then(sync);
+        let end = self.end + self.buffer.len() as u64;
+        let length = end.next_multiple_of(self.cfg.segment_bytes / LENGTH_STEPS).max(self.length);
+        let lengthen = |()| if length > self.length { self.file.set_len(length) } else { Ok(()) };
+        let written = self.file.write_at(self.end, &self.buffer).and_then(lengthen).and_then(sync);
         written.map_err(|e| {
             let path = segment_path(&self.dir, self.header.segment);
             io::Error::new(e.kind(), format!("{}, byte {}: {e}", path.display(), self.end))
         })?;
-        self.end += self.buffer.len() as u64;
+        (self.end, self.length) = (end, length);
         self.next_batch += 1;
         // A mark with each vote, because a lost vote would be worse than a lost entry, and votes are rare.
         if has_vote {
@@ -282,7 +292,7 @@ impl Writer {
         let (file, end) = create(&*self.disk, &self.dir, &header, &self.written)?;
         self.next_batch += 1;
         self.promise(self.next_batch)?;
-        (self.header, self.file, self.start, self.end) = (header, file.clone(), end, end);
+        (self.header, self.file, self.start, self.end, self.length) = (header, file.clone(), end, end, end);
         self.shared.state.lock().segments.insert(header.segment, Segment { file, len: end, live: 0 });
         Ok(())
     }
