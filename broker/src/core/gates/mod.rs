@@ -26,6 +26,10 @@ const REQUEST_FLOOR: usize = 4;
 /// The same for lost connections. It exceeds the floor for CONNECTs, so that lost connections do not pile up.
 const DISCONNECT_FLOOR: usize = 16;
 
+/// The target delay of CONNECTs and lost connections is so many times that of other work. Each takes several commits in
+/// its shard, and only a wide window lets them share those.
+pub const CONNECT_DELAYS: u32 = 3;
+
 /// Names a gate. Work with different bottlenecks has different gates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum GateId {
@@ -110,7 +114,11 @@ impl Targets {
     /// The distance between nodes is no sign of load, so it comes on top. A commit takes two round trips, and a
     /// subscription one more.
     fn of(self, gate: GateId) -> Duration {
-        self.delay + self.round_trip * if gate.work() == Work::Publishes { 2 } else { 3 }
+        match gate.work() {
+            Work::Publishes => self.delay + 2 * self.round_trip,
+            Work::Subscribes => self.delay + 3 * self.round_trip,
+            Work::Connects | Work::Disconnects => CONNECT_DELAYS * self.delay + 3 * self.round_trip,
+        }
     }
 }
 

@@ -6,7 +6,7 @@ use rookery_base::quota::STALLED_AFTER;
 use rookery_base::topics::NamedQueue;
 
 use super::*;
-use crate::core::gates::PUBLISH_FLOOR;
+use crate::core::gates::{CONNECT_DELAYS, PUBLISH_FLOOR};
 use crate::testing::{OneShard, SHARD};
 
 const OTHER: BrokerId = BrokerId(10);
@@ -101,7 +101,7 @@ fn connects_are_admitted_in_order_and_as_fast_as_they_are_served() {
     let (_, first) = w.storm(B, 100);
     assert_eq!(names(&first), ["0", "1", "2", "3"]);
     assert_eq!(names(&w.serve(&first[0])), ["4", "5"], "a quick answer makes room for two");
-    assert_eq!(claims(w.wait(2 * ADMISSION_DELAY)), []);
+    assert_eq!(claims(w.wait((CONNECT_DELAYS + 2) * ADMISSION_DELAY)), []);
     assert_eq!(w.core.stats.backlog.waiters(Work::Connects), 94);
     assert_eq!(w.serve(&first[1]), [], "a slow one narrows the window");
     assert_eq!(names(&w.serve(&first[2])), ["6", "7"]);
@@ -143,7 +143,7 @@ fn many_brokers_together_are_bounded_too_and_take_turns() {
 fn claims_that_are_never_answered_do_not_stop_other_clients() {
     let mut w = World::new();
     w.storm(B, 100);
-    assert_eq!(names(&claims(w.wait(ADMISSION_DELAY + STALLED_AFTER + TICK))), ["4", "5", "6", "7"]);
+    assert_eq!(names(&claims(w.wait(CONNECT_DELAYS * ADMISSION_DELAY + STALLED_AFTER + TICK))), ["4", "5", "6", "7"]);
 }
 
 #[test]

@@ -54,7 +54,7 @@ pub(crate) fn send<'a>(
         requests: commits::merged(requests, |request| request.entries.is_empty(), linger_now).fuse(),
         log,
         linger,
-        is_spare: false,
+        spare: None,
         has_paused,
         window: Window::default(),
         unsent: None,
@@ -70,8 +70,8 @@ struct Appends<F> {
     requests: Fuse<BoxStream<'static, AppendRequest>>,
     log: Progress,
     linger: Duration,
-    /// Whether the next request may wait, see [`spare`].
-    is_spare: bool,
+    /// How long the next request may wait, if the follower is [`spare`].
+    spare: Option<spare::Wait>,
     /// Whether it has waited for that reason. The news of a commit then does not wait a second time.
     has_paused: Arc<AtomicBool>,
     window: Window,
@@ -93,8 +93,8 @@ struct Request {
 
 impl<F: Follower> Appends<F> {
     async fn next_answer(&mut self) -> Option<Sent<AppendResult>> {
-        if std::mem::take(&mut self.is_spare) && !self.linger.is_zero() {
-            let _ = timeout(self.linger, spare::until_needed(&mut self.log)).await;
+        if let Some(wait) = self.spare.take().filter(|_| !self.linger.is_zero()) {
+            let _ = timeout(wait.longest, spare::until_needed(&mut self.log, wait.commit)).await;
             self.has_paused.store(true, Ordering::Relaxed);
         }
         loop {
@@ -117,13 +117,15 @@ impl<F: Follower> Appends<F> {
             tokio::select! {
                 biased;
                 Some((request, answer)) = self.in_flight.next(), if !is_idle => {
-                    self.window.answered(request.bytes, self.follower.now().since(request.at), self.bytes);
+                    let took = self.follower.now().since(request.at);
+                    self.window.answered(request.bytes, took, self.bytes);
                     self.bytes -= request.bytes;
                     let result = answer.and_then(|answer| answer.result(request.prev, request.last));
-                    self.is_spare = matches!((pace, &result), (Pace::OneAtATime(_), Ok(Ok(_))))
+                    let is_spare = matches!((pace, &result), (Pace::OneAtATime(_), Ok(Ok(_))))
                         && self.in_flight.is_empty()
                         && self.unsent.is_none()
                         && spare::is_spare(&self.log, self.last_sent, request.bytes);
+                    self.spare = is_spare.then(|| spare::Wait::after(took, self.linger));
                     // openraft reads the answers of a closed stream to their end, but the rest need not be sent.
                     self.unsent.take_if(|_| !matches!(result, Ok(Ok(_))));
                     return Some(result);

@@ -118,8 +118,9 @@ impl Follower for &Client {
     }
 
     fn pace(&self) -> Pace {
-        let round_trip = self.network.peers.channels().distance(self.target).map(|distance| distance.round_trip);
-        let is_near = round_trip.is_some_and(|it| it <= NEAR);
+        let distance = self.network.peers.channels().distance(self.target);
+        // A busy follower is still near, and more requests would only make it busier.
+        let (round_trip, is_near) = (distance.map(|it| it.round_trip), distance.is_some_and(|it| it.least <= NEAR));
         if self.is_bulk() && !is_near && self.link(CallKind::Append).keeps_order() {
             return Pace::Pipelined;
         }

@@ -184,6 +184,12 @@ async fn a_spare_follower_takes_over_when_a_commit_is_late() {
     assert_eq!(leader.in_flight(), [(2, 1)], "it is no longer spare");
 }
 
+#[test]
+fn a_spare_follower_waits_longer_on_a_busy_machine_up_to_a_limit() {
+    let waits = [1, 30, 5000].map(|millis| spare::Wait::after(Duration::from_millis(millis), LINGER));
+    assert_eq!(waits.map(|it| (it.longest.as_millis(), it.commit.as_millis())), [(40, 3), (120, 60), (400, 200)]);
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_spare_follower_learns_of_a_commit_as_soon_as_the_others() {
     for committed in [0, 1] {
