@@ -90,6 +90,8 @@ impl Level {
     pub const PINNED_BACKUPS: Level = Level(14);
     /// `queue_messages` and `queue_bytes` may be 0, which the preset `standard` uses. It allows more subscriptions too.
     pub const DISK_SIZED_QUEUES: Level = Level(14);
+    /// A shard's leader announces the filters of a subscription while it commits them.
+    pub const EARLY_FILTERS: Level = Level(14);
     /// The highest level that this binary supports.
     pub const LATEST: Level = Level(14);
 }

@@ -8,15 +8,18 @@ use rookery_base::ids::{BrokerId, ClientId, GroupId, Nonce, SessionId};
 use rookery_base::level::Level;
 use rookery_base::limits::CLAIM_TIMEOUT;
 use rookery_shard::worker_api::{ClaimEvent, SubscriptionChanges};
-use rookery_shard::{ClaimKey, Claimant, Outcome, Proposal};
+use rookery_shard::{ClaimKey, Claimant, Outcome, Proposal, is_queued};
 
 use super::Claims;
 use super::protocol::query::{Query, Step};
+use crate::feeds::Expected;
 
 /// How long a proposal may take.
 const ANSWER_WITHIN: Duration = CLAIM_TIMEOUT;
 /// Pause before a shard is asked again that has no queues yet.
 const ASK_AGAIN: Duration = Duration::from_millis(100);
+/// From this round trip on, the time that early filters save is worth their further messages.
+const FAR: Duration = Duration::from_millis(10);
 
 impl Claims {
     /// Stores changes of a session's subscriptions in its shard. Answered by [`ClaimEvent::Persisted`] or
@@ -69,21 +72,31 @@ impl Claims {
     /// The outcome of a proposal to the shard of `key`, once this node and the others have acted on it. `None` if that takes too long.
     async fn ask(&self, key: &ClaimKey, by: Claimant, proposal: &Proposal) -> Option<Outcome> {
         let until = self.0.clock.now() + ANSWER_WITHIN;
+        let expected = self.expect(proposal);
         loop {
             match self.propose_and_wait(key, by, proposal.clone()).await.ok()? {
                 Outcome::NoQueuesYet if self.0.clock.now() < until => tokio::time::sleep(ASK_AGAIN).await,
-                Outcome::Subscribed { version } => return self.await_filters(key, version).await,
+                Outcome::Subscribed { version } => return self.await_filters(key, version, expected).await,
                 outcome => return Some(outcome),
             }
         }
     }
 
+    /// Lets the shard announce the filters of a subscription while it commits them.
+    fn expect(&self, proposal: &Proposal) -> Option<Expected> {
+        let Proposal::Subscribe { key, changes, .. } = proposal else { return None };
+        let feeds = self.0.feeds.get().filter(|_| self.longest_round_trip() >= FAR)?;
+        let queued = changes.iter().filter(|(filter, options)| is_queued(filter, *options));
+        let filters = queued.map(|(filter, _)| (key.broker, filter.clone())).collect();
+        feeds.expect(self.0.meta.group_of(key.broker, &key.client), filters)
+    }
+
     /// Waits until all nodes have this version of the filters of the client's shard. `None` at the timeout.
-    async fn await_filters(&self, key: &ClaimKey, version: u64) -> Option<Outcome> {
+    async fn await_filters(&self, key: &ClaimKey, version: u64, expected: Option<Expected>) -> Option<Outcome> {
         let shard = self.0.meta.group_of(key.broker, &key.client);
         // A node without workers has no filters.
         let Some(feeds) = self.0.feeds.get() else { return Some(Outcome::Done) };
-        feeds.await_filters(shard, version).await.then_some(Outcome::Done)
+        feeds.await_filters(shard, version, expected).await.then_some(Outcome::Done)
     }
 
     /// Those of these sessions that have ended. Asks any replica. It may be behind, but a session that has ended for one replica has ended.

@@ -8,7 +8,7 @@ use rookery_shard::{Demand, FilterChange};
 
 use super::consumers::Consumers;
 use super::pressure::Disks;
-use super::wire::{Cursor, FRAME_BYTES, Request};
+use super::wire::{Cursor, FRAME_BYTES, Filter, Request};
 
 /// So many requests to close a feed may wait for another request.
 const WAITING_CLOSES: usize = 64;
@@ -23,6 +23,8 @@ pub(super) struct Following {
     disk: Disks,
     /// The holders of the filters that workers have got from any link.
     holders: BTreeSet<Holder>,
+    /// The filters that workers have besides those of the last version.
+    early: BTreeSet<Filter>,
     /// The last version of the filters that has arrived whole.
     received: Option<u64>,
     /// The version that all workers have.
@@ -44,6 +46,10 @@ struct Linked {
     /// The parts of a version that is not complete yet, and their holders.
     changes: VecDeque<InterestChange>,
     holders: BTreeSet<Holder>,
+    /// The early filters that these parts add.
+    committed: Vec<Filter>,
+    /// Whether a version has come on this link.
+    has_version: bool,
 }
 
 /// The leader has sent other messages than those that were next.
@@ -69,7 +75,7 @@ impl Following {
         self.link = None;
     }
 
-    fn request(&mut self, request: Request) {
+    pub(super) fn request(&mut self, request: Request) {
         if let Some(link) = &mut self.link {
             // The leader sends nothing for a feed that stays open, until its queue gets a message.
             let can_wait =
@@ -179,16 +185,39 @@ impl Following {
                 Demand::Fanout(queues) => Holder::Fanout(shard, queues),
             };
             link.holders.insert(holder);
+            if demand == Demand::Queue && has && !self.early.is_empty() {
+                link.committed.extend(self.early.get(&(broker, filter.clone())).cloned());
+            }
             match has {
                 true => InterestChange::Add { holder, broker, filter, need: Need::Acceptance },
                 false => InterestChange::Remove { holder, broker, filter },
             }
         }));
         self.received = Some(version?);
+        link.committed.drain(..).for_each(|filter| _ = self.early.remove(&filter));
+        // The first version of a link has every subscription that was acknowledged because of an earlier link.
+        if !std::mem::replace(&mut link.has_version, true) {
+            let left = std::mem::take(&mut self.early).into_iter();
+            link.changes.extend(left.map(|filter| early_change(shard, filter, false)));
+        }
         let replaced = if is_whole { std::mem::take(&mut self.holders) } else { BTreeSet::new() };
         replaced.into_iter().rev().for_each(|holder| link.changes.push_front(InterestChange::Replace { holder }));
         self.holders.append(&mut link.holders);
         Some(std::mem::take(&mut link.changes))
+    }
+
+    /// Takes changes of the early filters. Returns what the workers must apply.
+    pub(super) fn on_early(&mut self, shard: GroupId, changes: Vec<(Filter, bool)>) -> VecDeque<InterestChange> {
+        self.holders.insert(Holder::Shard(shard));
+        let apply = |(filter, has): (Filter, bool)| {
+            if has {
+                self.early.insert(filter.clone())
+            } else {
+                self.early.remove(&filter)
+            };
+            early_change(shard, filter, has)
+        };
+        changes.into_iter().map(apply).collect()
     }
 
     /// All workers have applied this version.
@@ -221,5 +250,13 @@ impl Following {
             }
         }
         self.everywhere
+    }
+}
+
+fn early_change(shard: GroupId, (broker, filter): Filter, has: bool) -> InterestChange {
+    let holder = Holder::Shard(shard);
+    match has {
+        true => InterestChange::Add { holder, broker, filter, need: Need::Acceptance },
+        false => InterestChange::Remove { holder, broker, filter },
     }
 }

@@ -1,6 +1,6 @@
 //! Keeps a link to the leader of one shard, and passes on to the workers what comes over it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,14 +9,16 @@ use parking_lot::Mutex;
 use rookery_base::backoff::Backoff;
 use rookery_base::ids::{GroupId, NodeId, Nonce, WorkerId};
 use rookery_base::level::Level;
-use rookery_shard::worker_api::{ClusterEvent, Consumer, ConsumerOrder, FeedEvent, FeedOrder, Job, Reader, Receipt};
-use tokio::sync::{Notify, watch};
+use rookery_shard::worker_api::{
+    ClusterEvent, Consumer, ConsumerOrder, FeedEvent, FeedOrder, InterestChange, Job, Reader, Receipt,
+};
+use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::{sleep, timeout};
 
 use super::following::{Following, OutOfOrder};
 use super::pressure::{Disks, Pressure};
 use super::source::until_leader;
-use super::wire::{Reply, Request};
+use super::wire::{Announced, Filter, Reply, Request};
 use super::{DiskFill, FeedsConfig, service};
 
 /// Pauses between links. They grow while links bring nothing. The longest is far shorter than the timeout of a barrier.
@@ -40,6 +42,34 @@ struct State {
     following: Following,
     /// Wakes the stream of requests of the current link. Each link has its own.
     requested: Arc<Notify>,
+    /// Who waits for [`Reply::Announced`], by ticket.
+    expecting: BTreeMap<u64, oneshot::Sender<Announced>>,
+    last_ticket: u64,
+}
+
+/// A subscription that the leader of its shard expects, until this is dropped.
+pub struct Expected {
+    link: Arc<Link>,
+    ticket: u64,
+    announced: oneshot::Receiver<Announced>,
+}
+
+impl Expected {
+    /// Waits for the leader. Returns whether all live nodes send the shard what this subscription needs, which is
+    /// committed in `version`. False says nothing.
+    pub(super) async fn confirm(mut self, version: u64) -> bool {
+        let Ok(announced) = (&mut self.announced).await else { return false };
+        let FeedsConfig { meta, own, .. } = &*self.link.config;
+        announced.version >= version && meta.live().iter().chain([own]).all(|node| announced.nodes.contains(node))
+    }
+}
+
+impl Drop for Expected {
+    fn drop(&mut self) {
+        if self.link.state.lock().expecting.remove(&self.ticket).is_some() {
+            self.link.change(|following| following.request(Request::Forget(self.ticket)));
+        }
+    }
 }
 
 impl Link {
@@ -73,6 +103,18 @@ impl Link {
 
     pub(super) fn set_disk_fill(&self, fill: Disks) {
         self.change(|following| following.set_disk_fill(fill));
+    }
+
+    pub(super) fn expect(self: &Arc<Self>, filters: Vec<Filter>) -> Expected {
+        let (tell, announced) = oneshot::channel();
+        let ticket = {
+            let State { expecting, last_ticket, .. } = &mut *self.state.lock();
+            *last_ticket += 1;
+            expecting.insert(*last_ticket, tell);
+            *last_ticket
+        };
+        self.change(|following| following.request(Request::Expect(ticket, filters)));
+        Expected { link: self.clone(), ticket, announced }
     }
 
     pub(super) async fn await_filters(&self, version: u64) {
@@ -114,7 +156,8 @@ impl Link {
                 self.end_link();
             }
             failures = if has_worked { 0 } else { failures.wrapping_add(1) };
-            sleep(backoff.after(failures)).await;
+            // The pause grows only after each replica was asked.
+            sleep(backoff.after(failures / replicas.len().max(1) as u32)).await;
         }
     }
 
@@ -182,6 +225,32 @@ impl Link {
         by_worker.into_iter().for_each(|(worker, its)| self.config.post(worker, FeedEvent::Jobs(its)));
     }
 
+    /// Calls `then` when all workers have applied the changes.
+    fn apply_filters(
+        self: &Arc<Self>,
+        changes: VecDeque<InterestChange>,
+        is_whole: bool,
+        then: impl Fn(&Self) + Send + Sync + 'static,
+    ) {
+        let (shard, FeedsConfig { workers, filters, .. }) = (self.shard, &*self.config);
+        // A mailbox that nobody reads any more must not keep the link.
+        let link = Arc::downgrade(self);
+        let applied = move || _ = link.upgrade().map(|link| then(&link));
+        let receipt = Arc::new(Receipt::new(workers.len(), Box::new(applied)));
+        let (count, shared) = ((!is_whole).then_some(changes.len()), receipt.clone());
+        let event = move |changes| ClusterEvent::Feed(FeedEvent::Filters { shard, changes, receipt: shared.clone() });
+        filters.apply(changes, count, workers.clone(), event).iter().for_each(|_| receipt.done());
+    }
+
+    /// Does nothing if the link that `requested` belongs to has ended: the number would mean something else on another.
+    fn confirm_early(&self, number: u64, requested: &Arc<Notify>) {
+        let mut state = self.state.lock();
+        if Arc::ptr_eq(&state.requested, requested) {
+            state.following.request(Request::SeenEarly(number));
+            requested.notify_one();
+        }
+    }
+
     fn take(self: &Arc<Self>, reply: Reply) -> Result<(), OutOfOrder> {
         let (shard, config) = (self.shard, &*self.config);
         match reply {
@@ -194,15 +263,18 @@ impl Link {
             Reply::Filters { changes, version, is_whole } => {
                 let changes = self.state.lock().following.on_filters(shard, changes, version, is_whole);
                 let Some((changes, version)) = changes.zip(version) else { return Ok(()) };
-                // A mailbox that nobody reads any more must not keep the link.
-                let link = Arc::downgrade(self);
-                let applied = move || _ = link.upgrade().map(|link| link.change(|it| it.on_applied(version)));
-                let receipt = Arc::new(Receipt::new(config.workers.len(), Box::new(applied)));
-                let (count, shared) = ((!is_whole).then_some(changes.len()), receipt.clone());
-                let event =
-                    move |changes| ClusterEvent::Feed(FeedEvent::Filters { shard, changes, receipt: shared.clone() });
-                let asleep = config.filters.apply(changes, count, config.workers.clone(), event);
-                asleep.iter().for_each(|_| receipt.done());
+                self.apply_filters(changes, is_whole, move |link| link.change(|it| it.on_applied(version)));
+            }
+            Reply::Early(number, changes) => {
+                let (changes, requested) = {
+                    let mut state = self.state.lock();
+                    (state.following.on_early(shard, changes), state.requested.clone())
+                };
+                self.apply_filters(changes, false, move |link| link.confirm_early(number, &requested));
+            }
+            Reply::Announced(ticket, announced) => {
+                let waiting = self.state.lock().expecting.remove(&ticket);
+                waiting.into_iter().zip([announced]).for_each(|(waiting, announced)| drop(waiting.send(announced)));
             }
             Reply::Jobs(jobs) => self.pass_jobs(jobs.into_iter()),
             Reply::JobsWithTerms(jobs) => {

@@ -11,6 +11,7 @@ mod backlogs;
 mod chores;
 mod consumers;
 mod dispatch;
+mod expected;
 mod following;
 mod inspect;
 mod journal;
@@ -29,6 +30,7 @@ mod wire;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use futures_util::future::OptionFuture;
 use parking_lot::Mutex;
 use rookery_base::clock::{SharedClock, UnixMillis};
 use rookery_base::consensus::{BoxFuture, SharedConsensus};
@@ -50,6 +52,7 @@ use tokio::task::JoinSet;
 use self::appender::Appender;
 pub use self::backlogs::{BacklogEntry, BacklogHead, LastDrop, Retried};
 pub use self::inspect::{MessagesCursor, MessagesPart, copy_messages, with_dates};
+pub use self::link::Expected;
 use self::link::Link;
 pub use self::pins::{PinError, PinId, PinStep};
 pub use self::pressure::{BrokerQueueLimits, DiskFill};
@@ -220,10 +223,24 @@ impl Feeds {
         }
     }
 
-    /// Waits until all workers of all live nodes have this version of a shard's filters. False at the timeout.
-    pub async fn await_filters(&self, shard: GroupId, version: u64) -> bool {
+    /// A subscription to these filters is about to be proposed. Has the shard's leader announce them meanwhile, if it can.
+    pub fn expect(&self, shard: GroupId, filters: Vec<(BrokerId, Arc<str>)>) -> Option<Expected> {
+        let is_possible = self.0.config.meta.level() >= Level::EARLY_FILTERS && expected::fits(&filters);
+        self.0.links.get(&shard).filter(|_| is_possible).map(|link| link.expect(filters))
+    }
+
+    /// Waits until all workers of all live nodes have this version of a shard's filters, or those of them that were
+    /// `expected`. False at the timeout.
+    pub async fn await_filters(&self, shard: GroupId, version: u64, expected: Option<Expected>) -> bool {
         let Some(link) = self.0.links.get(&shard) else { return false };
-        tokio::time::timeout(SUBACK_BARRIER, link.await_filters(version)).await.is_ok()
+        let barrier = async {
+            tokio::select! {
+                biased;
+                Some(true) = OptionFuture::from(expected.map(|it| it.confirm(version))) => {}
+                () = link.await_filters(version) => {}
+            }
+        };
+        tokio::time::timeout(SUBACK_BARRIER, barrier).await.is_ok()
     }
 }
 

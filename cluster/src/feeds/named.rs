@@ -32,7 +32,7 @@ impl Feeds {
             let shard = config.meta.group_of(key.broker, &key.client);
             let applied = config.consensus.propose(shard, Command::for_partition(key, queue, as_of).encode()).await;
             match applied.map(|applied| Outcome::decode(&applied.outcome)) {
-                Ok(Ok(Outcome::Subscribed { version })) => self.await_filters(shard, version).await,
+                Ok(Ok(Outcome::Subscribed { version })) => self.await_filters(shard, version, None).await,
                 _ => false,
             }
         };

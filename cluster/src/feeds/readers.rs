@@ -10,6 +10,7 @@ use rookery_shard::worker_api::{Consumer, ConsumerOrder, FeedOrder, Job, Reader,
 use rookery_shard::{FilterChange, QueueSize, QueueUsage, QueuedFilters};
 use rookery_storage::messages::{Amount, Key, Positions};
 
+use super::expected::Expectations;
 use super::journal::Journal;
 use super::pressure::{DiskFill, Disks};
 use super::wire::{Cursor, Reply, Request, frames};
@@ -24,6 +25,7 @@ pub(super) struct Readers {
     /// `None` until the shard has queues.
     filters: Option<QueuedFilters>,
     pub(super) journal: Journal,
+    expected: Expectations,
     /// `None` until this node has led the shard for a moment.
     usage: Option<QueueUsage>,
     by_queue: BTreeMap<QueueId, Reading>,
@@ -99,6 +101,7 @@ fn wake(woken: &mut Vec<LinkId>, link: LinkId) {
 impl Readers {
     pub(super) fn begin_link(&mut self, link: LinkId, node: Incarnation) {
         self.links.insert(link, Follower { node, ..Follower::default() });
+        self.expected.begin_link(link, node);
     }
 
     /// False if the link must end.
@@ -107,9 +110,10 @@ impl Readers {
     }
 
     pub(super) fn end_link(&mut self, link: LinkId) {
-        if self.links.remove(&link).is_some_and(|follower| follower.disk != Disks::default()) {
-            self.wake_all();
-        }
+        self.links.remove(&link);
+        self.expected.end_link(link);
+        // The others may have to hear that the link's disk, or what it has expected, no longer counts.
+        self.wake_all();
         self.by_queue.retain(|_, reading| reading.link != link);
         self.dispatchers.end_link(link);
         if self.links.is_empty() {
@@ -216,6 +220,18 @@ impl Readers {
                 follower.disk = disks;
                 self.wake_all();
             }
+            Request::Expect(ticket, filters) => {
+                self.expected.expect(link, ticket, filters);
+                self.wake_all();
+            }
+            Request::Forget(ticket) => {
+                self.expected.forget(link, ticket);
+                self.wake_all();
+            }
+            Request::SeenEarly(number) => {
+                self.expected.seen(link, number);
+                self.expected.waiting().for_each(|link| wake(&mut self.woken, link));
+            }
             Request::Filters(after) => follower.asked = Some(after),
             Request::Await(highest, nodes) => {
                 let lowest = follower.awaited.as_ref().map_or(highest, |earlier| earlier.lowest);
@@ -280,9 +296,20 @@ impl Readers {
         }
         let after = follower.asked?;
         follower.unseen.push_back(now.version);
+        follower.sent.iter().for_each(|before| self.expected.on_version(link, before, now));
         let missed = || after.and_then(|after| self.journal.between(after, now.version)).map(Known::AllBut);
         let known = follower.sent.replace(now.clone()).map(Known::Version).or_else(missed);
         Some(NextFilters { known, now: now.clone() })
+    }
+
+    /// The changes of the link's early filters. Call it after [`Readers::next_filters`].
+    pub(super) fn next_early(&mut self, link: LinkId) -> Option<Reply> {
+        self.expected.next_early(link, self.links.get(&link)?.sent.as_ref()?, self.filters.as_ref()?)
+    }
+
+    /// The link's expectations that are met. They may be sent only if this node has led since the link began.
+    pub(super) fn next_announced(&mut self, link: LinkId) -> Vec<Reply> {
+        self.filters.as_ref().map(|now| self.expected.next_announced(link, now)).unwrap_or_default()
     }
 
     /// Each node's version of the filters. `None` until all awaited nodes have a version that the link has asked about.

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use rookery_base::blocking::spawn_blocking;
 use rookery_base::clock::{Moment, UnixMillis};
 use rookery_base::consensus::{BoxFuture, GroupStatus, SharedConsensus};
-use rookery_base::ids::{BrokerId, GroupId, Incarnation, QueueId};
+use rookery_base::ids::{BrokerId, GroupId, Incarnation, NodeId, QueueId};
 use rookery_base::level::Level;
 use rookery_base::limits::USUAL_PACKET_BYTES;
 use rookery_base::topics::Partition;
@@ -66,7 +66,9 @@ impl Sources {
         node: Incarnation,
         requests: BoxStream<'static, Vec<Request>>,
     ) -> Option<BoxStream<'static, Reply>> {
-        let source = self.replica(shard).filter(|_| consensus.status(shard).leads)?.source;
+        let status = consensus.status(shard);
+        let source = self.replica(shard).filter(|_| status.leads)?.source;
+        let term = Term { consensus: consensus.clone(), shard, leader: status.leader?, number: status.term };
         // So a deposed leader cannot replace a node's filters by older ones.
         consensus.linearize(shard).await.ok()?;
         let woken = Arc::new(Notify::new());
@@ -79,7 +81,7 @@ impl Sources {
         };
         let deposed = async move { until_leader(&consensus, shard, |status| !status.leads).await }.boxed();
         let (replies, unreadable) = Default::default();
-        let serving = Serving { source, link, woken, requests, deposed, replies, unreadable };
+        let serving = Serving { source, link, woken, requests, term, deposed, replies, unreadable };
         Some(stream::unfold(serving, async |mut serving| Some((serving.next().await?, serving))).boxed())
     }
 }
@@ -253,12 +255,28 @@ fn read_turn(
     found
 }
 
+/// The term in which a link began.
+struct Term {
+    consensus: SharedConsensus,
+    shard: GroupId,
+    leader: NodeId,
+    number: u64,
+}
+
+impl Term {
+    /// Whether it lasts. If so, no later leader has committed anything that this replica has applied.
+    async fn lasts(&self) -> bool {
+        self.consensus.follows(self.shard, self.leader).await == Some(self.number)
+    }
+}
+
 /// One link.
 struct Serving {
     source: Arc<Source>,
     link: LinkId,
     woken: Arc<Notify>,
     requests: BoxStream<'static, Vec<Request>>,
+    term: Term,
     deposed: BoxFuture<'static, ()>,
     /// Made, and not sent yet.
     replies: VecDeque<Reply>,
@@ -289,10 +307,20 @@ impl Serving {
                 () = self.woken.notified() => {}
             }
             self.source.change(|it| it.has_link(link)).then_some(())?;
-            let (news, filters, seen) =
-                self.source.change(|it| (it.next_news(link), it.next_filters(link), it.next_seen(link)));
+            let (news, filters, early, seen, announced) = self.source.change(|it| {
+                (
+                    it.next_news(link),
+                    it.next_filters(link),
+                    it.next_early(link),
+                    it.next_seen(link),
+                    it.next_announced(link),
+                )
+            });
             self.replies.extend(news);
-            self.replies.extend(filters.into_iter().flat_map(NextFilters::into_replies).chain(seen));
+            self.replies.extend(filters.into_iter().flat_map(NextFilters::into_replies).chain(early).chain(seen));
+            if !announced.is_empty() && self.term.lasts().await {
+                self.replies.extend(announced);
+            }
             let messages = self.read().await;
             self.replies.extend(message_replies(messages));
         }

@@ -298,3 +298,82 @@ fn a_new_link_brings_only_the_filters_that_the_node_has_missed() {
     assert_eq!(link_after(&[8], 1), ["8"]);
     assert_eq!(link_after(&Vec::from_iter(9..20), 60_000), ["all"], "the journal is bounded");
 }
+
+/// The leader's and the nodes' sides of early filters, for the links 1 and 2 of the nodes [`A`] and [`B`].
+mod early {
+    use rookery_shard::worker_api::Holder;
+
+    use super::super::expected::Expectations;
+    use super::super::wire::{Announced, Filter};
+    use super::*;
+
+    fn filter() -> Filter {
+        (BrokerId(1), "t".into())
+    }
+
+    fn versions() -> [QueuedFilters; 2] {
+        [QueuedFilters::default(), QueuedFilters::of_queues(1, [filter()])]
+    }
+
+    /// Link 1 expects the filter with ticket 7, and both links have confirmed it.
+    fn confirmed(sent: &QueuedFilters) -> Expectations {
+        let mut expected = Expectations::default();
+        [(1, A), (2, B)].into_iter().for_each(|(link, node)| expected.begin_link(link, node));
+        expected.expect(1, 7, vec![filter()]);
+        for link in [1, 2] {
+            assert_eq!(expected.next_announced(1, &versions()[1]), [], "link {link} has not confirmed it");
+            let changes = Vec::from_iter((!sent.queues(&filter())).then(|| (filter(), true)));
+            assert_eq!(expected.next_early(link, sent, sent), Some(Reply::Early(1, changes)));
+            expected.seen(link, 1);
+        }
+        expected
+    }
+
+    #[test]
+    fn a_filter_is_announced_when_it_is_committed_and_stays_until_its_version_is_sent() {
+        let [without, with] = versions();
+        let mut expected = confirmed(&without);
+        assert_eq!(expected.next_announced(1, &without), []);
+        let announced = Announced { version: 1, nodes: vec![A, B] };
+        assert_eq!(expected.next_announced(1, &with), [Reply::Announced(7, announced)]);
+        assert_eq!(expected.next_early(2, &without, &with), None);
+        expected.on_version(2, &without, &with);
+        assert_eq!(expected.next_early(2, &with, &without), None, "only a version may remove it now");
+    }
+
+    #[test]
+    fn a_filter_that_is_not_committed_is_withdrawn() {
+        let [without, _] = versions();
+        let mut expected = confirmed(&without);
+        expected.forget(1, 7);
+        assert_eq!(expected.next_early(2, &without, &without), Some(Reply::Early(1, vec![(filter(), false)])));
+    }
+
+    #[test]
+    fn a_confirmation_ends_when_its_node_may_have_dropped_the_filter() {
+        let [without, with] = versions();
+        let mut linked_again = confirmed(&without);
+        linked_again.begin_link(3, B);
+        linked_again.end_link(3);
+        assert_eq!(linked_again.next_announced(1, &with), []);
+        let mut removed = confirmed(&with);
+        removed.on_version(2, &with, &without);
+        assert_eq!(removed.next_announced(1, &with), []);
+    }
+
+    #[test]
+    fn the_first_version_of_the_next_link_settles_early_filters() {
+        for is_committed in [false, true] {
+            let (mut following, shard, (broker, text)) = (Following::default(), GroupId(1), filter());
+            following.begin_link();
+            following.on_filters(shard, Vec::new(), Some(0), true);
+            following.on_early(shard, vec![(filter(), true)]);
+            assert_eq!(following.on_filters(shard, Vec::new(), Some(1), false), Some([].into()));
+            following.begin_link();
+            let added = Vec::from_iter(is_committed.then(|| ((broker, text.clone(), Demand::Queue), true)));
+            let changes = following.on_filters(shard, added, Some(2), false).unwrap();
+            let removal = InterestChange::Remove { holder: Holder::Shard(shard), broker, filter: text };
+            assert_eq!(changes.contains(&removal), !is_committed);
+        }
+    }
+}

@@ -1,5 +1,7 @@
 //! PURE. What travels on a link, and the position of a reader, which both ends track.
 
+use std::sync::Arc;
+
 use rookery_base::ids::{BrokerId, Incarnation, QueueId};
 use rookery_shard::worker_api::{Consumer, ConsumerOrder, FeedOrder, Job, JobTerms, Reader, Stretch};
 use rookery_shard::{FilterChange, QueueSize};
@@ -10,6 +12,9 @@ use super::pressure::{DiskFill, Disks};
 
 /// A message on a link is closed once it has so many bytes.
 pub(super) const FRAME_BYTES: usize = 256 << 10;
+
+/// A filter of a broker.
+pub(super) type Filter = (BrokerId, Arc<str>);
 
 /// From a node to the leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,6 +31,13 @@ pub(super) enum Request {
     Filters(Option<u64>),
     /// Replaces `Disk` while a node without a replica has little room. Needs `Level::ALL_DISKS`.
     Disks(Disks),
+    /// The node proposes a subscription to these filters, and names it by a ticket. Asks for [`Reply::Announced`]. This
+    /// and the later requests need `Level::EARLY_FILTERS`.
+    Expect(u64, Vec<Filter>),
+    /// The node no longer waits for this ticket.
+    Forget(u64),
+    /// All its workers have applied the [`Reply::Early`] with this number, which came on this link.
+    SeenEarly(u64),
 }
 
 /// From the leader to a node.
@@ -57,6 +69,17 @@ pub(super) enum Reply {
     Disks(Disks),
     /// An administrator has removed messages that this reader wants, so it would wait for ever.
     Removed(Reader),
+    /// Filters that no version of this link has, and whether the node is to send their messages all the same.
+    Early(u64, Vec<(Filter, bool)>),
+    /// Answers [`Request::Expect`] with this ticket.
+    Announced(u64, Announced),
+}
+
+/// This version has the expected filters, and these nodes send their messages already.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Announced {
+    pub(super) version: u64,
+    pub(super) nodes: Vec<Incarnation>,
 }
 
 impl Disks {
@@ -81,6 +104,7 @@ impl Request {
             Self::Consume(_, ConsumerOrder::Return { jobs, .. }) => 40 + 27 * jobs.len(),
             Self::Consume(_, ConsumerOrder::Hold(jobs)) => 40 + 70 * jobs.len(),
             Self::Await(_, nodes) => 40 + 20 * nodes.len(),
+            Self::Expect(_, filters) => 40 + filters.iter().map(|(_, filter)| 24 + filter.len()).sum::<usize>(),
             _ => 40,
         }
     }

@@ -36,6 +36,7 @@ const PURE: &[&str] = &[
     "cluster/shard/src",
     "cluster/src/claims/protocol",
     "cluster/src/feeds/appends",
+    "cluster/src/feeds/expected",
     "cluster/src/feeds/following",
     "cluster/src/feeds/journal",
     "cluster/src/feeds/pressure",

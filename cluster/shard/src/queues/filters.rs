@@ -51,6 +51,17 @@ pub struct QueuedFilters {
 }
 
 impl QueuedFilters {
+    /// A version in which one queue has each of these filters.
+    pub fn of_queues(version: u64, filters: impl IntoIterator<Item = (BrokerId, Arc<str>)>) -> Self {
+        let counts = filters.into_iter().map(|(broker, filter)| ((broker, filter, Demand::Queue), 1_u32)).collect();
+        Self { version, counts }
+    }
+
+    /// Whether the shard wants the messages of this filter.
+    pub fn queues(&self, (broker, filter): &(BrokerId, Arc<str>)) -> bool {
+        self.counts.contains_key(&(*broker, filter.clone(), Demand::Queue))
+    }
+
     /// What differs from `earlier`. If this was made from `earlier`, the time follows the number of changes.
     pub fn changes_since(&self, earlier: &Self) -> Vec<FilterChange> {
         let changes = earlier.counts.diff(&self.counts).filter_map(|change| match change {
@@ -63,7 +74,7 @@ impl QueuedFilters {
 }
 
 /// Whether a subscription with these options gets messages through its session's queue.
-pub(crate) fn is_queued(filter: &str, options: Option<u64>) -> bool {
+pub fn is_queued(filter: &str, options: Option<u64>) -> bool {
     options.is_some_and(|options| Delivery::by(options).qos > 0)
         && validate_filter(filter).is_ok_and(|parsed| parsed.share.is_none())
 }

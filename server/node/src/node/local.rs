@@ -104,7 +104,9 @@ impl Node for LocalNode {
 
     fn await_filters(&self, shard: GroupId, version: u64) -> BoxFuture<'_, bool> {
         let feeds = self.cells.cluster().feeds.get().cloned();
-        Box::pin(async move { if let Some(feeds) = feeds { feeds.await_filters(shard, version).await } else { false } })
+        Box::pin(async move {
+            if let Some(feeds) = feeds { feeds.await_filters(shard, version, None).await } else { false }
+        })
     }
 
     fn worker(&self, broker: BrokerId, client: &ClientId) -> Option<Arc<Mailbox>> {
