@@ -7,6 +7,7 @@ pub mod conditions;
 pub mod consensus;
 pub mod disk;
 pub mod distance;
+pub mod headroom;
 pub mod ids;
 pub mod level;
 pub mod limits;

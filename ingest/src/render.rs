@@ -174,17 +174,28 @@ impl Marker {
         Ok(self.add(Kind::Parquet, None, place.key("parquet", "parquet"), bytes, self.records))
     }
 
-    /// Makes and lists the files of a view, and its dead letters.
+    /// Makes and lists the files of a view, and its dead letters. `may_hold` is asked whenever their bytes have grown.
     ///
     /// # Errors
-    /// Those of the Parquet writer.
-    pub fn add_view(&mut self, place: &KeyParts, segment: &Segment, view: &View) -> Result<Vec<Object>, String> {
-        let (mut rows, mut dead) = (Rows::default(), DeadLetters::default());
+    /// Those of `may_hold`, and of the Parquet writer.
+    pub fn add_view(
+        &mut self,
+        place: &KeyParts,
+        segment: &Segment,
+        view: &View,
+        mut may_hold: impl FnMut(u64) -> Result<(), String>,
+    ) -> Result<Vec<Object>, String> {
+        let (mut rows, mut dead, mut held) = (Rows::default(), DeadLetters::default(), Ok(()));
         view.run(segment, &mut |source, outcome| {
+            if held.is_err() {
+                return;
+            }
             if let Err(rejected) = outcome.and_then(|row| row.map_or(Ok(()), |row| rows.push(view, row))) {
                 dead.push(source, &rejected);
             }
+            held = may_hold((rows.bytes + dead.lines.len()) as u64);
         });
+        held?;
         let (folder, mut objects) = (format!("{}/v{}", view.name, view.version), Vec::new());
         for (partition, table) in rows.tables {
             let (key, rows) = (place.key(&format!("views/{folder}{partition}"), "parquet"), table.rows);

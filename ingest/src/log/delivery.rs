@@ -16,7 +16,7 @@ use rookery_metadata::{Destination, Ingest};
 use rookery_proto::ingest::CopyRequest;
 
 use super::files::{SegmentId, Stage};
-use super::quotas::Conversion;
+use super::quotas::{Allowance, Conversion};
 use super::state::Sealed;
 use super::{Log, Parts};
 use crate::file_sizes;
@@ -151,7 +151,7 @@ async fn upload(log: &Arc<Log>, store: &dyn Store, sealed: &Sealed, place: KeyPa
         return Ok(Uploaded { marker: None, is_damaged: false });
     }
     let (outputs, &Sealed { id, is_copied, .. }, at) = (sealed.plan.settings.outputs, sealed, place.clone());
-    let whole = convert(log, sealed, Conversion::Whole(sealed.bytes), move |segment, is_damaged| {
+    let whole = convert(log, sealed, Conversion::Whole(sealed.bytes), move |segment, is_damaged, _| {
         let (mut marker, mut objects) = (Marker::new(&at, segment).of_ingest(id.ingest), Vec::new());
         if segment.bytes().is_empty() {
             // Without a marker, the holder would deliver a copy of frames that are in a later segment.
@@ -166,9 +166,9 @@ async fn upload(log: &Arc<Log>, store: &dyn Store, sealed: &Sealed, place: KeyPa
     for view in sealed.plan.views.iter().filter(|_| outputs.views) {
         let Some(mut marker) = uploaded.marker.take_if(|marker| marker.has_frames()) else { break };
         let (view, at) = (view.clone(), place.clone());
-        let converted = convert(log, sealed, Conversion::View(sealed.bytes), move |segment, _| {
+        let converted = convert(log, sealed, Conversion::View(sealed.bytes), move |segment, _, memory| {
             let parsed = View::stored(&view.text).map_err(|error| format!("view {}: {error}", view.version.name))?;
-            marker.add_view(&at, segment, &parsed).map(|objects| (marker, objects))
+            marker.add_view(&at, segment, &parsed, |made| memory.grow(made)).map(|objects| (marker, objects))
         });
         let (marker, objects) = converted.await?;
         put_all(log, store, objects).await?;
@@ -182,9 +182,9 @@ async fn convert<T: Send + 'static>(
     log: &Arc<Log>,
     &Sealed { id, stage, bytes: length, is_inherited, .. }: &Sealed,
     conversion: Conversion,
-    work: impl FnOnce(&Segment, bool) -> Result<(T, Vec<Object>), String> + Send + 'static,
+    work: impl FnOnce(&Segment, bool, &mut Allowance) -> Result<(T, Vec<Object>), String> + Send + 'static,
 ) -> Result<(T, Charged), String> {
-    let converted = make_objects(log, conversion, move |log| {
+    let converted = make_objects(log, conversion, move |log, memory| {
         let files = &log.shared.files;
         let mut bytes = match files.read(id, stage) {
             // Somebody has removed it. The later segments must not wait for it.
@@ -196,7 +196,7 @@ async fn convert<T: Send + 'static>(
         }
         let expected = length.max(bytes.len() as u64);
         let segment = Segment::read(bytes);
-        work(&segment, (segment.bytes().len() as u64) < expected)
+        work(&segment, (segment.bytes().len() as u64) < expected, memory)
     });
     converted.await
 }
@@ -205,12 +205,13 @@ async fn convert<T: Send + 'static>(
 pub(super) async fn make_objects<T: Send + 'static>(
     log: &Arc<Log>,
     conversion: Conversion,
-    work: impl FnOnce(&Log) -> Result<(T, Vec<Object>), String> + Send + 'static,
+    work: impl FnOnce(&Log, &mut Allowance) -> Result<(T, Vec<Object>), String> + Send + 'static,
 ) -> Result<(T, Charged), String> {
     let _turn = turn_to_convert(log).await;
     let quotas = &log.shared.quotas;
     let _converting = quotas.memory_for(conversion).await;
-    let (result, objects) = blocking(log, work).await?;
+    let mut allowance = quotas.allowance(conversion)?;
+    let (result, objects) = blocking(log, move |log| work(log, &mut allowance)).await?;
     let mut memory = quotas.object_bytes.permit(log.namespace);
     memory.set(objects.iter().map(|object| object.bytes.len() as u64).sum::<u64>().min(quotas.largest_objects));
     Ok((result, (objects, memory)))

@@ -28,6 +28,7 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rookery_base::clock::SharedClock;
 use rookery_base::disk::SharedDisk;
+use rookery_base::headroom::Headroom;
 use rookery_base::ids::{Incarnation, IngestId, NodeId};
 use rookery_base::quota::Holder;
 use rookery_base::rng::SharedRng;
@@ -79,6 +80,8 @@ pub struct Parts {
     pub backlog_bytes: u64,
     /// The memory of all logs.
     pub memory: Memory,
+    /// The memory for conversions that need more.
+    pub headroom: Headroom,
     /// The disk.
     pub disk: SharedDisk,
     /// The clock.
@@ -113,7 +116,7 @@ impl Logs {
     /// Goes on delivering what earlier runs have left on the disk. Blocks while it reads their open segments.
     pub fn start(parts: Parts) -> Self {
         let files = Files::new(parts.disk.clone(), parts.folder.clone());
-        let quotas = Quotas::new(parts.backlog_bytes, parts.memory);
+        let quotas = Quotas::new(parts.backlog_bytes, parts.memory, parts.headroom.clone());
         let shared = Arc::new(Shared { parts, files, quotas, await_room: Mutex::default(), is_emptying: false.into() });
         let (mut all, mut unread) = (BTreeMap::new(), Vec::new());
         let resume = |(id, found): (IngestId, Found)| match Log::resume(&shared, id, found.clone()) {

@@ -221,16 +221,19 @@ impl Job {
         let (most, _alone) = match delivered.segment_bytes() {
             None => return Ok(Checked::Missing),
             Some(..=SMALL_BYTES) => (SMALL_BYTES, None),
-            Some(_) => (MAX_SEGMENT_BYTES, Some(self.large.lock().await)),
+            Some(bytes) => {
+                let alone = self.large.lock().await;
+                (MAX_SEGMENT_BYTES, Some((alone, log.shared.quotas.memory_to_download(bytes.min(MAX_SEGMENT_BYTES))?)))
+            }
         };
         let compressed = request(log, store.get(place.frames(), most)).await?;
-        let converted = make_objects(log, Conversion::View(MAX_SEGMENT_BYTES), move |log| {
+        let converted = make_objects(log, Conversion::View(MAX_SEGMENT_BYTES), move |log, memory| {
             let Some(segment) = compressed.and_then(|it| delivered.read_segment(&it)) else {
                 tracing::warn!(key = %place.frames(), "a delivered segment is missing or damaged; its view is not rebuilt");
                 return Ok((None, Vec::new()));
             };
             let mut marker = Marker::new(&place, &segment).of_ingest(log.id);
-            let objects = marker.add_view(&place, &segment, &view)?;
+            let objects = marker.add_view(&place, &segment, &view, |made| memory.grow(made))?;
             let last = Object { key: place.rebuild_marker(&view), ..marker.object(&place) };
             Ok((Some((last, marker.rows_and_dead_letters())), objects))
         });

@@ -162,7 +162,7 @@ fn partitions_are_bounded_and_stay_in_their_folder() {
     records.extend((0..MAX_PARTITIONS).map(|n| n.to_string()));
     let (place, segment) = (KeyParts { base: "b".into(), segment: "s".into() }, segment(&records));
     let mut marker = Marker::new(&place, &segment);
-    let objects = marker.add_view(&place, &segment, &view).expect("is converted");
+    let objects = marker.add_view(&place, &segment, &view, |_| Ok(())).expect("is converted");
     assert_eq!(marker.rows_and_dead_letters(), (MAX_PARTITIONS as u64, 3));
     for key in
         ["views/v/v1/p=..%2F../s.parquet", "views/v/v1/p=__HIVE_DEFAULT_PARTITION__/s.parquet", "dlq/v/v1/s.ndjson"]

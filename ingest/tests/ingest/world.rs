@@ -121,6 +121,7 @@ impl World {
             folder: FOLDER.into(),
             backlog_bytes: 4096,
             memory: Memory { bodies: bytes, conversions: bytes, objects: bytes },
+            headroom: <_>::default(),
             disk: Arc::new(disk.clone()),
             clock: Arc::new(SystemClock),
             rng: Arc::new(SystemRng),

@@ -11,6 +11,7 @@ pub fn fit(mut config: Config) -> Config {
         return config;
     };
     config.limits = config.limits.within(memory);
+    config.limits.memory = Some(memory);
     let limits = &config.limits;
     tracing::info!(
         memory_mib = memory >> 20,

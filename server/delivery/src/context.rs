@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use rookery_base::clock::SharedClock;
 use rookery_base::consensus::SharedConsensus;
+use rookery_base::headroom::Headroom;
 use rookery_base::ids::NodeId;
 use rookery_base::rng::SharedRng;
 use rookery_broker::budgets::Budgets;
@@ -31,6 +32,8 @@ pub struct Context {
     /// Sends requests to URLs of tenants.
     pub outbound: Arc<Outbound>,
     pub budgets: Arc<Budgets>,
+    /// The memory for work that exceeds its budget.
+    pub headroom: Headroom,
     /// Channels to the other nodes.
     pub peers: SharedPeers,
     pub queries: Queries,

@@ -57,7 +57,7 @@ impl IngestFeature {
     /// # Errors
     /// Why they cannot start.
     pub async fn start(&self, tasks: &mut JoinSet<()>, incarnation: Incarnation) -> Result<(), String> {
-        let Context { config, clock, rng, metadata, .. } = &*self.context;
+        let Context { config, clock, rng, metadata, headroom, .. } = &*self.context;
         let (threads, mut views) = (Threads::on_demand("ingests", 1), metadata.watch());
         let limits = config.limits.transfer_parts();
         let parts = Parts {
@@ -67,6 +67,7 @@ impl IngestFeature {
             folder: config.node.data_dir.join("ingest"),
             backlog_bytes: config.ingest.backlog_bytes,
             memory: Memory { bodies: limits.ingest_bodies, conversions: limits.conversions, objects: limits.uploads },
+            headroom: headroom.clone(),
             disk: Arc::new(SystemDisk),
             clock: clock.clone(),
             rng: rng.clone(),

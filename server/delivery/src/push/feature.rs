@@ -36,7 +36,7 @@ impl PushFeature {
     /// # Errors
     /// What is wrong with the settings.
     pub fn start(&self, tasks: &mut JoinSet<()>, local: Local) -> Result<(), String> {
-        let Context { node, config, clock, metadata, sealer, .. } = &*self.context;
+        let Context { node, config, clock, metadata, sealer, headroom, .. } = &*self.context;
         let parts = Parts {
             node: *node,
             state: metadata.watch(),
@@ -46,7 +46,7 @@ impl PushFeature {
             clock: clock.clone(),
             domain: config.node.domain.clone(),
             notifier: Notifier::start(&config.outbound)?,
-            bodies: BodyBudget::new(BODY_BYTES.at_most(config.limits.transfer_parts().push_bodies)),
+            bodies: BodyBudget::new(BODY_BYTES.at_most(config.limits.transfer_parts().push_bodies), headroom.clone()),
             stats: self.stats.clone(),
         };
         let threads = Threads::on_demand("pushes", THREADS);

@@ -87,7 +87,7 @@ impl World {
             clock: Arc::new(SystemClock),
             domain: "example.com".into(),
             notifier: testing::notifier(),
-            bodies: BodyBudget::new(send::BODY_BYTES),
+            bodies: BodyBudget::new(send::BODY_BYTES, <_>::default()),
             stats: Arc::default(),
         };
         let push = state.push(BROKER, PushId(1)).unwrap().clone();

@@ -12,6 +12,8 @@ use rookery_base::threads::Threads;
 use rookery_broker::core::AuthRequest;
 use tokio::sync::oneshot;
 
+use crate::auth::Denied;
+
 /// The threads and their queue. The caller bounds how many hashes wait.
 pub(super) struct Hashing {
     threads: Threads,
@@ -27,8 +29,10 @@ struct Schedule {
     running: Vec<Holder>,
 }
 
-/// Hashes a password, and returns whether it is right.
-type Verify = Box<dyn FnOnce(&[u8]) -> bool + Send>;
+/// Whether a password is right.
+type Verdict = Result<(), Denied>;
+/// Hashes a password.
+type Verify = Box<dyn FnOnce(&[u8]) -> Verdict + Send>;
 
 struct Job {
     broker: Holder,
@@ -36,7 +40,7 @@ struct Job {
     group: Holder,
     request: Arc<AuthRequest>,
     verify: Verify,
-    answer: oneshot::Sender<bool>,
+    answer: oneshot::Sender<Verdict>,
 }
 
 impl Job {
@@ -88,8 +92,8 @@ impl Hashing {
         broker: Holder,
         address_group: u64,
         request: Arc<AuthRequest>,
-        verify: impl FnOnce(&[u8]) -> bool + Send + 'static,
-    ) -> oneshot::Receiver<bool> {
+        verify: impl FnOnce(&[u8]) -> Verdict + Send + 'static,
+    ) -> oneshot::Receiver<Verdict> {
         let (answer, receiver) = oneshot::channel();
         let job = Job { broker, group: broker.client(&address_group), request, verify: Box::new(verify), answer };
         let started = self.schedule.lock().add(job);
@@ -133,20 +137,20 @@ mod tests {
     fn occupied() -> (Hashing, mpsc::SyncSender<()>) {
         let hashing = Hashing::new(1, Arc::new(SystemClock));
         let (release, released) = mpsc::sync_channel(0);
-        drop(hashing.submit(BUSY, 0, request(1).into(), move |_| released.recv().is_ok()));
+        drop(hashing.submit(BUSY, 0, request(1).into(), move |_| released.recv().map_err(|_| Denied::Unknown)));
         (hashing, release)
     }
 
-    async fn answer(receiver: oneshot::Receiver<bool>) -> Option<bool> {
-        tokio::time::timeout(Duration::from_secs(60), receiver).await.expect("the job ends").ok()
+    async fn answer(receiver: oneshot::Receiver<Verdict>) -> Option<bool> {
+        tokio::time::timeout(Duration::from_secs(60), receiver).await.expect("the job ends").ok().map(|it| it.is_ok())
     }
 
     #[tokio::test]
     async fn r19_a_quiet_broker_waits_for_no_hash_of_a_busy_one() {
         let (hashing, release) = occupied();
-        let mut queued = hashing.submit(BUSY, 1, request(1).into(), |_| false);
+        let mut queued = hashing.submit(BUSY, 1, request(1).into(), |_| Err(Denied::Unknown));
         for _ in 0..3 {
-            assert_eq!(answer(hashing.submit(QUIET, 0, request(1).into(), |_| true)).await, Some(true));
+            assert_eq!(answer(hashing.submit(QUIET, 0, request(1).into(), |_| Ok(()))).await, Some(true));
         }
         assert!(queued.try_recv().is_err(), "the busy broker does not get the spare thread");
         drop(release);
@@ -158,8 +162,8 @@ mod tests {
         let (hashing, release) = occupied();
         let connection = Arc::new(());
         let leaving = AuthRequest { presence: Some(connection.clone()), ..request(1) };
-        let left = hashing.submit(BUSY, 0, leaving.into(), |_| true);
-        let stayed = hashing.submit(BUSY, 0, request(1).into(), |_| true);
+        let left = hashing.submit(BUSY, 0, leaving.into(), |_| Ok(()));
+        let stayed = hashing.submit(BUSY, 0, request(1).into(), |_| Ok(()));
         drop(connection);
         drop(release);
         assert_eq!(answer(left).await, None);

@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use rookery_base::clock::{SharedClock, UnixMillis};
 use rookery_base::consensus::SharedConsensus;
+use rookery_base::headroom::Headroom;
 use rookery_base::ids::BrokerId;
 use rookery_broker::core::{Admitted, AuthRequest};
 use rookery_metadata::{Metadata, State};
@@ -62,14 +63,14 @@ impl Admission {
         outbound: Arc<Outbound>,
         sealer: Sealer,
         handshakes: Handle,
-        queue_bytes: usize,
+        (queue_bytes, headroom): (usize, Headroom),
     ) -> Self {
         // Each queue has its own part, so that slow hashes or a hanging server keep no token out.
         let fifth_kib = queue_bytes as u64 / 1024 / 5;
         Self {
             verifier: Verifier::new(),
             logins: Logins::new(outbound.clone(), metadata.clone(), clock.clone(), fifth_kib),
-            passwords: Passwords::new(clock.clone(), 2 * fifth_kib),
+            passwords: Passwords::new(clock.clone(), 2 * fifth_kib, headroom),
             checks: Checks::new(2 * fifth_kib),
             catch_up: CatchUp::new(metadata.clone(), clock.clone()),
             refusals: Refusals::default(),

@@ -65,7 +65,7 @@ fn kind_of(denied: &Denied) -> Kind {
         | Denied::NotAsked
         | Denied::LoginRefused
         | Denied::NoAnswer(_) => Kind::LOGIN,
-        Denied::Busy | Denied::NotHashed | Denied::Behind | Denied::Unknown => Kind::UNAVAILABLE,
+        Denied::Busy | Denied::NoMemory | Denied::NotHashed | Denied::Behind | Denied::Unknown => Kind::UNAVAILABLE,
         Denied::Missing
         | Denied::TooLong(_)
         | Denied::Malformed(_)

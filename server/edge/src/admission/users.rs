@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use rookery_base::clock::{SharedClock, UnixMillis};
+use rookery_base::headroom::Headroom;
 use rookery_base::ids::BrokerId;
 use rookery_base::quota::{Limits, Permit, Quota};
 use rookery_base::topics::mix;
@@ -34,10 +35,11 @@ pub(super) struct Passwords {
     names: Quota,
     hashing: Hashing,
     argon2_hashing: Hashing,
+    headroom: Headroom,
 }
 
 impl Passwords {
-    pub(super) fn new(clock: SharedClock, queue_kib: u64) -> Self {
+    pub(super) fn new(clock: SharedClock, queue_kib: u64, headroom: Headroom) -> Self {
         let count = std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2));
         Self {
             good: Arc::default(),
@@ -45,6 +47,7 @@ impl Passwords {
             names: Quota::new(Limits { client: 1, ..Limits::NONE }),
             hashing: Hashing::new(count, clock.clone()),
             argon2_hashing: Hashing::new(ARGON2_THREADS, clock),
+            headroom,
         }
     }
 }
@@ -127,14 +130,16 @@ impl Admission {
         if good.has(&hash, request.password.as_deref().unwrap_or_default()) {
             return Ok(());
         }
-        let is_argon2 = PasswordHash::parse(&hash).is_ok_and(|it| it.is_argon2());
-        let hashing = if is_argon2 { &self.passwords.argon2_hashing } else { &self.passwords.hashing };
+        let (bytes, headroom) =
+            (PasswordHash::parse(&hash).ok().and_then(|it| it.argon2_bytes()), self.passwords.headroom.clone());
+        let hashing = if bytes.is_some() { &self.passwords.argon2_hashing } else { &self.passwords.hashing };
         let fits = hashing.submit(holder, group, request.clone(), move |password| {
             // The queue owns the permit, because it may hold the request beyond the time limit.
             drop(waiting);
-            good.check(&hash, password)
+            let _memory = bytes.map(|bytes| headroom.try_reserve(bytes).ok_or(Denied::NoMemory)).transpose()?;
+            good.check(&hash, password).then_some(()).ok_or(WRONG_PASSWORD)
         });
-        fits.await.map_err(|_| Denied::Busy)?.then_some(()).ok_or(WRONG_PASSWORD)
+        fits.await.map_err(|_| Denied::Busy)?
     }
 }
 

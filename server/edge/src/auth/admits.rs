@@ -182,6 +182,9 @@ pub enum Denied {
     /// The queue for its check is full.
     #[error("too many clients wait for the check of their credentials")]
     Busy,
+    /// The check of its password needs more memory than is free.
+    #[error("this node has too little free memory to check an Argon2 hash")]
+    NoMemory,
     /// The client may choose its ID, but not this one.
     #[error("the client cannot have this ID: {0}")]
     BadClientId(String),
@@ -239,7 +242,7 @@ impl Denied {
                 Reason::NotAuthorized
             }
             Denied::NoScope | Denied::User(_) => Reason::NotAuthorized,
-            Denied::Busy => Reason::Busy,
+            Denied::Busy | Denied::NoMemory => Reason::Busy,
             Denied::OtherClient | Denied::BadClientId(_) | Denied::NoClientId | Denied::ReservedClientId => {
                 Reason::ClientIdInvalid
             }

@@ -120,9 +120,9 @@ impl PasswordHash {
         }
     }
 
-    /// Whether it is Argon2, whose check takes many megabytes of memory.
-    pub fn is_argon2(&self) -> bool {
-        matches!(self.0, Form::Argon2id { .. })
+    /// The memory that its check takes, if it is Argon2.
+    pub fn argon2_bytes(&self) -> Option<u64> {
+        if let Form::Argon2id { params, .. } = &self.0 { Some(u64::from(params.m_cost()) << 10) } else { None }
     }
 
     /// Whether it is the hash of `password`.

@@ -61,7 +61,7 @@ mod tests {
 
     #[test]
     fn large_answers_of_a_tenant_wait_for_each_other_and_for_nobody_else() {
-        let budget = BodyBudget::new(LARGE_ANSWERS);
+        let budget = BodyBudget::new(LARGE_ANSWERS, <_>::default());
         let begin = |tenant, bytes: usize| {
             let mut body = Body::new(Some(budget.memory(Holder::namespace(AccountId(tenant), NamespaceId(tenant)))));
             body.add(&vec![0; bytes], 16 << 20).now_or_never().map(|()| body)

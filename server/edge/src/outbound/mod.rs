@@ -34,6 +34,7 @@ pub use names::{Names, SystemNames};
 pub use reqwest::Method;
 use reqwest::header::{CONTENT_LENGTH, HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Certificate, Client, ClientBuilder, Url, redirect};
+use rookery_base::headroom::Headroom;
 use rookery_base::quota::Holder;
 use rookery_base::text::tidy_pem;
 use rookery_base::threads::Threads;
@@ -152,15 +153,15 @@ impl Outbound {
             authorities,
             tune,
             permits: Semaphore::new(REQUESTS),
-            large_answers: BodyBudget::new(body::LARGE_ANSWERS),
+            large_answers: BodyBudget::new(body::LARGE_ANSWERS, Headroom::default()),
             thread: Threads::on_demand("outbound", 1),
         })
     }
 
-    /// Lets large answers take at most `bytes` together.
+    /// Lets large answers take at most `bytes` together, and an oversized one what is free.
     #[must_use]
-    pub fn within(mut self, bytes: u64) -> Self {
-        self.large_answers = BodyBudget::new(body::LARGE_ANSWERS.at_most(bytes));
+    pub fn within(mut self, bytes: u64, headroom: Headroom) -> Self {
+        self.large_answers = BodyBudget::new(body::LARGE_ANSWERS.at_most(bytes), headroom);
         self
     }
 

@@ -8,6 +8,7 @@ use parking_lot::RwLock;
 use rookery_admin::api::{BrokerEndpoint, Service, Tools};
 use rookery_base::clock::SharedClock;
 use rookery_base::consensus::SharedConsensus;
+use rookery_base::headroom::{Headroom, resident_bytes};
 use rookery_base::ids::{CellId, GroupId, NodeId};
 use rookery_base::rng::{SharedRng, SystemRng};
 use rookery_base::threads::Threads;
@@ -133,7 +134,9 @@ impl Node {
         let retained = stores.retained.clone();
         lease.watch_disk(Box::new(move || retained.disk_wait()));
         let sealer = sealing_key::find_sealer(config, &files).await?;
-        let outbound = outbound(config)?;
+        let headroom =
+            config.limits.memory.map(|bytes| Headroom::new(bytes as u64, resident_bytes)).unwrap_or_default();
+        let outbound = outbound(config, headroom.clone())?;
         let (domain, handshakes) = (config.node.domain.clone(), handshake_threads.handle());
         let admission = Admission::new(
             metadata.clone(),
@@ -142,7 +145,7 @@ impl Node {
             outbound.clone(),
             sealer.clone(),
             handshakes,
-            config.limits.checks,
+            (config.limits.checks, headroom.clone()),
         );
         let queries = Queries::new(files.node, metadata.watch(), peers.clone());
         let features = Features::new(Context {
@@ -155,6 +158,7 @@ impl Node {
             sealer: sealer.clone(),
             outbound: outbound.clone(),
             budgets: budgets.clone(),
+            headroom,
             peers: peers.clone(),
             queries: queries.clone(),
             activity: Arc::default(),
@@ -374,9 +378,9 @@ fn links(
 }
 
 /// What sends requests to URLs of tenants.
-fn outbound(config: &Config) -> Result<Arc<Outbound>, NodeError> {
+fn outbound(config: &Config, headroom: Headroom) -> Result<Arc<Outbound>, NodeError> {
     let outbound = Outbound::start(&config.outbound, Arc::new(SystemNames::default())).map_err(NodeError::Feature)?;
-    Ok(Arc::new(outbound.within(config.limits.transfer_parts().answers)))
+    Ok(Arc::new(outbound.within(config.limits.transfer_parts().answers, headroom)))
 }
 
 /// Where clients connect.

@@ -112,7 +112,9 @@ fn new_hash(caller: &Caller, password: &str, hash: &str) -> ApiResult<Option<Arc
 
 /// A node of 0.2.0 would store an Argon2 hash, and then refuse the right password.
 fn check_known(caller: &Caller, hash: &str) -> ApiResult<()> {
-    if caller.state.level() < Level::ARGON2_HASHES && PasswordHash::parse(hash.trim()).is_ok_and(|it| it.is_argon2()) {
+    if caller.state.level() < Level::ARGON2_HASHES
+        && PasswordHash::parse(hash.trim()).is_ok_and(|it| it.argon2_bytes().is_some())
+    {
         return Err(ApiError::precondition(
             "an Argon2 hash needs release 0.3.0 on every node: finish the upgrade first",
         ));
