@@ -41,7 +41,8 @@ def nodes_get_credentials():
     }
     assert not refused(values)
     pod = render(values)["StatefulSet", "rookery"]["spec"]["template"]["spec"]
-    (node,) = pod["containers"]
+    node, watchdog = pod["containers"]
+    assert watchdog["args"] == ["watchdog", "--data-dir", watchdog["volumeMounts"][0]["mountPath"]]
     assert pod["serviceAccountName"] == "writer" and node["envFrom"] == [{"secretRef": {"name": "key"}}]
     (volume,) = [each["name"] for each in pod["volumes"] if each.get("secret", {}).get("secretName") == "authority"]
     (folder,) = [each["mountPath"] for each in node["volumeMounts"] if each["name"] == volume]

@@ -139,6 +139,7 @@ pub fn run(options: &RunOptions, judging: &Judging, out: Option<PathBuf>) -> Res
         memory_mib: plan.memory_limit_mib().unwrap_or(BASE_MIB + plan.all_sessions() * SESSION_KIB / 1024),
         home: plan.home_machines(),
         serves_cut_off: plan.home == Some(Home::Serve),
+        failover_ms: plan.failover_ms,
     })));
     run::run(&plan, target, &folder, &history);
     Ok(or_harness_failure(history.finish().and_then(|entries| judge(&entries, judging, &folder))))

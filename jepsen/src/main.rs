@@ -80,7 +80,7 @@ enum Command {
     Known(Batch),
     /// Two short runs with five nodes
     Quick(Batch),
-    /// The known violations, the mutants, hubs, overload and a sweep, for two hours in all
+    /// The known violations, the mutants, hubs, failover, overload and a sweep, for two hours in all
     Nightly(Batch),
 }
 

@@ -127,6 +127,9 @@ pub struct RunOptions {
     /// Seconds that each fault lasts [default: 0.3 to 24, by the seed; 20 for the highest load of an overload]
     #[arg(long, value_parser = value_parser!(u64).range(0..=3600))]
     pub hold: Option<u64>,
+    /// After `kill-one`, no client of another node may wait longer than this for an answer
+    #[arg(long, value_name = "MS")]
+    pub failover_ms: Option<u64>,
     /// Messages a second for each workload [default: 400 for all together, at most 200 each; 1 with overload]
     #[arg(long, value_parser = value_parser!(u64).range(1..=10_000))]
     pub rate: Option<u64>,
@@ -160,6 +163,7 @@ pub struct Plan {
     pub sessions: u32,
     pub time: Duration,
     pub hold: Option<Duration>,
+    pub failover_ms: Option<u64>,
     pub rate: u64,
     pub seed: u64,
     pub scale: Scale,
@@ -256,6 +260,7 @@ impl RunOptions {
             sessions,
             time,
             hold,
+            failover_ms: self.failover_ms,
             rate: 0,
             scale: self.scale,
             seed,
@@ -339,6 +344,7 @@ impl RunOptions {
             ("sessions", Some(plan.sessions.to_string())),
             ("time", Some(self.time.to_string())),
             ("hold", self.hold.map(|hold| hold.to_string())),
+            ("failover-ms", self.failover_ms.map(|ms| ms.to_string())),
             ("rate", self.rate.map(|rate| rate.to_string())),
             ("seed", Some(plan.seed.to_string())),
             ("mutant", self.mutant.clone()),

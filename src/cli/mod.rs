@@ -29,7 +29,7 @@ use crate::cli::commands::messages::{publish, retained, subscribe};
 use crate::cli::commands::{
     accounts as account, audit, backlogs as backlog, bench, brokers as broker, changes, clients as client, cluster,
     config, console, dev, health, hubs as hub, imports as import, ingest, links as link, namespaces as namespace, push,
-    queues as queue, serve, tokens as token, traffic, users as user,
+    queues as queue, serve, tokens as token, traffic, users as user, watchdog,
 };
 
 /// A clustered MQTT pub/sub service that you run yourself.
@@ -50,6 +50,11 @@ enum Command {
     Dev(dev::DevCommand),
     /// Run a node.
     Serve(serve::ServeCommand),
+    /// Tell the other nodes at once when a node's process ends; for a sidecar container.
+    ///
+    /// `serve` starts a watchdog by itself. In a container, that one ends together with the node, so run another beside
+    /// the container, with the node's data directory and network.
+    Watchdog(watchdog::WatchdogCommand),
     /// Manage accounts, which own namespaces.
     Account(WithApi<account::AccountCommand>),
     /// Manage namespaces.
@@ -156,6 +161,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
     match cli.command {
         Command::Dev(command) => dev::run(command),
         Command::Serve(command) => serve::serve(&command),
+        Command::Watchdog(command) => watchdog::run(command),
         Command::Account(with) => account::run(&Api::find(&with.api)?, with.command),
         Command::Namespace(with) => namespace::run(&Api::find(&with.api)?, with.command),
         Command::Broker(with) => broker::run(&Api::find(&with.api)?, with.command),

@@ -37,6 +37,8 @@ pub struct Link {
     pub jitter: Duration,
     /// Percent of packets that are lost.
     pub loss: u64,
+    /// A firewall answers new connections with a reset.
+    pub rejects: bool,
     /// The streams of publishes stand still, and the others do not.
     holds_publishes: bool,
 }
@@ -180,7 +182,7 @@ impl State {
 
     /// Ends all cuts, and lets go of what is held.
     pub fn heal(&mut self) {
-        self.links.values_mut().for_each(|link| (link.cuts, link.holds_publishes) = (0, false));
+        self.links.values_mut().for_each(|link| (link.cuts, link.rejects, link.holds_publishes) = (0, false, false));
         self.ends.iter_mut().for_each(|end| end.is_held = false);
     }
 
@@ -231,7 +233,8 @@ impl State {
                 end.sent.clear();
             }
             Segment::Open => {
-                let listener = self.listeners.get_mut(&end.node);
+                let is_rejected = self.links.get(&(end.peer, end.node)).is_some_and(|link| link.rejects);
+                let listener = self.listeners.get_mut(&end.node).filter(|_| !is_rejected);
                 end.is_closed = listener.is_none();
                 let answer = listener.map(|listener| listener.push(id)).map_or(Segment::Reset, |()| Segment::Accepted);
                 self.send(id, answer);

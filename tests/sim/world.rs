@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rookery_check::history::{Entry, Event, Node, Setup};
+use rookery_node::lifecycle::watchdog;
 
 use crate::client::Clients;
 use crate::machine::calls::LostCalls;
@@ -270,7 +271,21 @@ impl World {
         }
     }
 
-    /// Ends a node's process at once.
+    /// Ends a node's process at once, and its watchdog reports that. The watchdog has the network of its machine, and runs
+    /// among the tasks of another.
+    pub fn crash(&self, node: Node) {
+        let machine = self.machine(node);
+        let Some(registered) = machine.look(|parts| Some(parts.registered.clone())) else { return };
+        self.kill(node);
+        let (data, net, clock) =
+            (machine.config.node.data_dir.clone(), self.net.for_process(node), machine.clock.clone());
+        let mut others = self.others(&[node]).into_iter().map(|other| self.machine(other));
+        if let Some(other) = others.find(|other| other.runs()) {
+            drop(other.spawn(self.now(), async move { watchdog::report(&data, &*net, clock, &registered).await }));
+        }
+    }
+
+    /// Ends a node's process and its watchdog at once.
     pub fn kill(&self, node: Node) {
         self.end_process(node, true);
     }

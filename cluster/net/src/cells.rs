@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::RwLock;
+use rookery_base::consensus::BoxFuture;
 use rookery_base::distance::Distance;
 use rookery_base::ids::{CellId, NodeId};
 use tonic::Status;
@@ -54,6 +55,10 @@ impl PeerChannels for HomeChannels {
 
     fn suspect(&self, peer: NodeId) {
         self.0.suspect(peer);
+    }
+
+    fn refuses(&self, peer: NodeId) -> BoxFuture<'_, bool> {
+        self.0.refuses(peer)
     }
 }
 

@@ -150,6 +150,11 @@ pub trait PeerChannels: Send + Sync + 'static {
     }
     /// An answer of `peer` is late: checks the link to this peer, and uses a third node if the link is broken.
     fn suspect(&self, _peer: NodeId) {}
+    /// Whether a new connection to `peer` is refused or closed, as it is when the peer's process has ended. That proves
+    /// nothing, because a firewall can do the same.
+    fn refuses(&self, _peer: NodeId) -> BoxFuture<'_, bool> {
+        Box::pin(async { false })
+    }
 }
 
 /// The distances to peers, shared by the failure detector, which measures them, and by their users. The lock is held

@@ -8,6 +8,7 @@ use std::time::Duration;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use rookery_base::clock::{Moment, SharedClock};
+use rookery_base::consensus::BoxFuture;
 use rookery_base::distance::Distance;
 use rookery_base::ids::NodeId;
 use tokio::runtime::Handle;
@@ -195,6 +196,16 @@ impl PeerChannels for TlsPeerChannels {
 
     fn suspect(&self, peer: NodeId) {
         self.dialer.suspect(peer);
+    }
+
+    fn refuses(&self, peer: NodeId) -> BoxFuture<'_, bool> {
+        use io::ErrorKind::{BrokenPipe, ConnectionRefused, ConnectionReset, UnexpectedEof};
+        Box::pin(async move {
+            // With the TLS handshake, because a process that is ending may close its port after its connections.
+            let dialled = tokio::time::timeout(CONNECT_TIMEOUT, self.dialer.dial(peer, Purpose::Raft)).await;
+            let Ok(Err(error)) = dialled else { return false };
+            matches!(error.kind(), ConnectionRefused | ConnectionReset | BrokenPipe | UnexpectedEof)
+        })
     }
 
     fn distance(&self, peer: NodeId) -> Option<Distance> {

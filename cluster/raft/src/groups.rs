@@ -192,6 +192,11 @@ impl Groups {
         self.0.put(group, None, route);
     }
 
+    /// A hint that the process of `peer` has ended: the groups that it has led elect other leaders at once.
+    pub fn note_lost(&self, peer: NodeId) {
+        self.0.node_heartbeats.lost(peer);
+    }
+
     /// Neither votes nor stands for election in any group until [`Groups::vote`].
     pub fn withhold_votes(&self) {
         *self.0.votes.write() = Some(BTreeSet::new());

@@ -90,6 +90,16 @@ impl NodeHeartbeats {
         self.hurry();
     }
 
+    pub(crate) fn lost(&self, peer: NodeId) {
+        self.pulse.lock().lost(peer, self.clock.now());
+        self.hurry();
+    }
+
+    pub(crate) fn outranks(&self, group: GroupId) {
+        self.pulse.lock().outranks(group);
+        self.hurry();
+    }
+
     /// Whether a replica that stands so would have another leader.
     pub(crate) fn admits(&self, group: GroupId, standing: Standing) -> bool {
         let (mut pulse, now) = (self.pulse.lock(), self.clock.now());

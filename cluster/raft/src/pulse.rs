@@ -7,6 +7,7 @@
 //! never correctness.
 
 mod flapping;
+mod hints;
 mod succession;
 mod times;
 
@@ -18,6 +19,7 @@ use rookery_base::ids::{GroupId, NodeId};
 use rookery_base::limits::{META_ELECTION_MAX, META_NODE_HEARTBEAT, ROUND_TRIP_MOST, SHARD_NODE_HEARTBEAT};
 
 use self::flapping::Gaps;
+use self::hints::Hint;
 pub(crate) use self::times::Times;
 
 /// Between two heartbeats of a group whose members all take node heartbeats. The answers tell openraft's leader that it
@@ -119,6 +121,8 @@ struct Group {
     stood: bool,
     /// It let another candidate go first, and has heard of no leader since.
     yielded: bool,
+    /// Set if the process of the leader seems to have ended.
+    hint: Option<Hint>,
     /// Spreads the elections of several nodes.
     draw: u64,
     /// When all other voters were silent together.
@@ -189,6 +193,7 @@ impl Pulse {
             waits: now,
             stood: false,
             yielded: false,
+            hint: None,
             draw,
             gaps: Gaps::default(),
         };
@@ -205,7 +210,7 @@ impl Pulse {
         let before = &group.standing;
         if standing.leads && !(before.leads && before.term == standing.term) {
             (group.led_since, group.has_sent, group.held) = (now, false, true);
-            (group.unanswered, self.calm_from) = (None, now + CALM_AFTER);
+            (group.unanswered, group.hint, self.calm_from) = (None, None, now + CALM_AFTER);
         }
         let answered = |sent: Moment| standing.answered.is_some_and(|ago| ago <= now.since(sent));
         if group.unanswered.is_some_and(answered) {
@@ -293,12 +298,12 @@ impl Pulse {
     /// An entry or a heartbeat of `leader` came in.
     pub(crate) fn heard(&mut self, group: GroupId, leader: Leader, now: Moment) {
         let group = self.groups.get_mut(&group).filter(|group| group.follows == Some(leader));
-        group.into_iter().for_each(|group| group.hear(now));
+        group.into_iter().filter(|group| !group.doubts(leader, now)).for_each(|group| group.hear(now));
     }
 
     /// The replica here accepted it.
     pub(crate) fn follow(&mut self, group: GroupId, leader: Leader, now: Moment) {
-        let Some(group) = self.groups.get_mut(&group) else { return };
+        let Some(group) = self.groups.get_mut(&group).filter(|group| !group.doubts(leader, now)) else { return };
         group.follows = Some(leader);
         group.hear(now);
     }
@@ -307,6 +312,7 @@ impl Pulse {
     pub(crate) fn voted(&mut self, group: GroupId, now: Moment) {
         let Some(group) = self.groups.get_mut(&group) else { return };
         (group.waits, group.heard) = (now, None);
+        group.stop_hurrying();
     }
 
     /// The local replica has granted a pre-vote, and restarts its election timeout to let the candidate ask for votes.
@@ -389,6 +395,7 @@ impl Peer {
 impl Group {
     fn hear(&mut self, now: Moment) {
         (self.heard, self.waits, self.stood, self.yielded) = (Some(now), now, false, false);
+        self.hint = None;
     }
 
     /// When it stands for election, if it hears of no leader until then.
@@ -396,6 +403,9 @@ impl Group {
         let Times { election_min, election_max, .. } = self.times;
         if self.standing.alone(me) {
             return if self.stood { self.waits + election_min } else { self.waits };
+        }
+        if let Some(at) = self.stands_on_hint_at(far) {
+            return at;
         }
         let trust = if self.heard.is_some() { election_max } else { Duration::ZERO };
         let spread = u64::try_from(election_max.saturating_sub(election_min).as_millis()).unwrap_or(u64::MAX).max(1);

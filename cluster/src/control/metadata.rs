@@ -186,8 +186,8 @@ impl MetaPort for NodeMetadata {
     fn register(&self) -> BoxFuture<'_, Result<Incarnation, ProposeError>> {
         async move {
             // The read succeeds only if the leader can replicate to this node. That check comes first, because
-// revocations wait for every registered node.
-let view = self.leases.read().await?;
+            // revocations wait for every registered node.
+            let view = self.leases.read().await?;
             let known = view.leases(self.cell).node(self.node);
             if known.is_none() && self.cell != CellId::CLUSTER {
                 self.propose(CommandBody::Home(HomeChange::Enrol(self.node))).await?;

@@ -1,5 +1,5 @@
 //! Joining a cluster (R20): the join token, the service that admits a node, the joining node's side, the files that it
-//! keeps, the renewal of certificates, and checks of which node reaches which.
+//! keeps, the renewal of certificates, checks of which node reaches which, and reports of crashes.
 //!
 //! A joining node needs an address and a token. The token contains the hash of the cluster's certificate authority, so
 //! the node verifies the other side before it sends the token's secret. The reply, on the same connection, contains the
@@ -7,6 +7,7 @@
 
 mod addresses;
 mod client;
+pub mod crashes;
 mod files;
 pub mod load;
 pub mod reach;

@@ -32,7 +32,9 @@ impl Cluster {
         for node in nodes {
             self.with_disk(*node, Disk::power_off).await?;
         }
-        self.end(nodes, Some(Signal::KILL)).await?;
+        nodes.iter().for_each(|node| self.expect_exit(*node));
+        nodes.iter().for_each(|node| self.signal_machine(*node, Signal::KILL));
+        self.end(nodes, None).await?;
         for node in nodes {
             self.with_disk(*node, Disk::power_on).await?;
         }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use rookery_check::history::{Event, Node};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
 use super::{Cluster, MQTT_PORT, StepFailed, WEBSOCKET_PORT, until};
 use crate::machine::cgroup::Cgroup;
@@ -176,6 +176,14 @@ impl Cluster {
         }
     }
 
+    /// Sends the signal to the node's watchdog too, as a failure of its machine would.
+    pub fn signal_machine(&self, node: Node, signal: Signal) {
+        if let Some(process) = &*self.machine(node).process.borrow() {
+            // It fails only if both processes have ended.
+            let _ = kill_process_group(Pid::from_child(process), signal);
+        }
+    }
+
     /// Sends the nodes the signal, if there is one, and waits until they have ended.
     pub async fn end(&self, nodes: &[Node], signal: Option<Signal>) -> Result<()> {
         for node in nodes {
@@ -227,7 +235,7 @@ impl Cluster {
     pub fn shut_down(&self) {
         for node in self.machines.borrow().keys().copied() {
             self.expect_exit(node);
-            self.signal(node, Signal::KILL);
+            self.signal_machine(node, Signal::KILL);
             for line in self.read_log(node).lines().filter(|line| line.contains("panicked at")) {
                 self.history.record(Event::Panicked { node, line: line.to_owned() });
             }

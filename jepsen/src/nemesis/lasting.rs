@@ -75,6 +75,10 @@ impl Nemesis<'_> {
         match fault {
             Lasting::Power(_) => self.cluster.cut_power(nodes).await?,
             Lasting::Stop(_) => self.cluster.end(nodes, Some(Signal::TERM)).await?,
+            Lasting::Vanish => {
+                nodes.iter().for_each(|node| self.cluster.signal_machine(*node, Signal::KILL));
+                self.cluster.end(nodes, None).await?;
+            }
             _ => self.cluster.end(nodes, Some(Signal::KILL)).await?,
         }
         sleep(time).await;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use rookery_check::history::{Entry, SECOND, Setup};
-use rookery_check::{Finding, Outcome, Promise, Trial, Verdict, Violation, trials};
+use rookery_check::{Finding, Outcome, Promise, Trial, Verdict, Violation, Wait, longest_waits, trials};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -18,6 +18,8 @@ pub struct Summary {
     pub results: Vec<Row>,
     #[serde(default)]
     pub overload: Vec<Trial>,
+    #[serde(default)]
+    pub failovers: Vec<Wait>,
 }
 
 /// The result for one promise.
@@ -53,6 +55,7 @@ impl Summary {
             faults,
             results: findings.iter().map(Row::of).collect(),
             overload: trials(entries),
+            failovers: longest_waits(entries),
         }
     }
 
@@ -107,6 +110,10 @@ impl fmt::Display for Summary {
         }
         for line in super::overload::table(&self.overload).lines() {
             writeln!(f, "{}", plain(line))?;
+        }
+        if !self.failovers.is_empty() {
+            let waits = Vec::from_iter(self.failovers.iter().map(|wait| (wait.time / 1000).to_string()));
+            writeln!(f, "longest wait at the other nodes after each kill-one, ms: {}", waits.join(" "))?;
         }
         writeln!(f, "{}", self.outcome)?;
         self.reasons.iter().try_for_each(|reason| writeln!(f, "  {}", plain(reason)))

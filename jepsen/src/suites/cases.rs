@@ -38,6 +38,10 @@ const HUBS: [&str; 5] = [
     "--faults kill,stop,pause,partition --regions 1 --sessions 1000",
 ];
 
+/// Crashes in one region, under a load that leaves the machine time to spare.
+const FAILOVER: &str = "--workload live,queue,qos2,retained,will,subscribe --faults kill-one --failover-ms 500 --regions 1 \
+    --start formed --sessions 100 --rate 20 --hold 3 --time 90";
+
 /// Kills and partitions at the height of an overload.
 const MIXED_OVERLOAD: [&str; 4] = [
     "--faults overload-storm+kill-one --nodes 3 --regions 1",
@@ -128,6 +132,10 @@ pub fn hubs(seed: u64) -> impl Iterator<Item = Case> {
     HUBS.into_iter().map(move |run| Case::ok(format!("--workload hubs {run} --nodes 5 --time 60 --seed {seed}")))
 }
 
+pub fn failover(seed: u64) -> impl Iterator<Item = Case> {
+    [3, 5].into_iter().map(move |nodes| Case::ok(format!("{FAILOVER} --nodes {nodes} --seed {seed}")))
+}
+
 /// Each load on a new cluster, so that one collapse does not spoil the next measurement.
 pub fn overload(loads: &[Load], options: &str) -> impl Iterator<Item = Case> {
     loads.iter().map(move |load| Case::ok(format!("--faults overload-{} {options} {OVERLOAD_SHAPE}", load.name())))
@@ -200,7 +208,7 @@ mod tests {
     #[test]
     fn every_case_is_a_valid_run() {
         let overloads = overload(Load::value_variants(), "").chain(mixed_overload());
-        let fixed = quick().chain(mutants()).chain(hubs(1)).chain(overloads);
+        let fixed = quick().chain(mutants()).chain(hubs(1)).chain(failover(1)).chain(overloads);
         for case in fixed.chain(known(known_violations())).chain(sweep(1).take(500)) {
             let options =
                 RunOptions::try_parse_from(["run"].into_iter().chain(case.arguments.split_whitespace())).unwrap();

@@ -29,3 +29,4 @@ pub(crate) mod serve;
 pub(crate) mod tokens;
 pub(crate) mod traffic;
 pub(crate) mod users;
+pub(crate) mod watchdog;

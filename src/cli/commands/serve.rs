@@ -16,6 +16,7 @@ use rookery_node::lifecycle::{NodeError, bootstrap, recover, restore};
 use rookery_node::node;
 use tokio::signal::unix::{SignalKind, signal};
 
+use super::watchdog::Watchdog;
 use crate::cli::Failure;
 
 /// Threads of the control plane (R18): Raft, SWIM, leases and gRPC. Threads wake each other up, which costs a small
@@ -70,9 +71,14 @@ pub(crate) fn serve(command: &ServeCommand) -> Result<(), Failure> {
         Some(folder) => crate::dev::distant_net(folder, &config.node.region).map_err(Failure::refused)?,
         None => Arc::new(TokioNet),
     };
+    let watchdog = Watchdog::start(&config.node.data_dir).unwrap_or_else(|error| {
+        tracing::warn!(%error, "cannot start the watchdog; after a crash, the other nodes will wait for this node's lease");
+        None
+    });
+    let running = watchdog.as_ref().map(|watchdog| watchdog.running);
     let served = runtime.block_on(async {
         let stop = stop_signal()?;
-        node::serve(config, net, Box::pin(stop)).await.map_err(failure)
+        node::serve(config, net, running, Box::pin(stop)).await.map_err(failure)
     });
     // The remaining tasks have been told to stop. Blocking work on files is not awaited.
     runtime.shutdown_background();

@@ -13,6 +13,18 @@ impl Cluster {
         self.end_node(id, Signal::KILL).await
     }
 
+    /// Kills the watchdog that node `id` has started.
+    pub fn kill_watchdog(&self, id: u64) {
+        let parent = self.info.node(id).pid.to_string();
+        let is_child = |pid: &i32| {
+            let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
+            stat.rsplit(')').next().and_then(|fields| fields.split_whitespace().nth(1)) == Some(&parent)
+        };
+        let processes = std::fs::read_dir("/proc").expect("lists processes").flatten();
+        let mut pids = processes.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+        signal(pids.find(is_child).expect("the node has a watchdog"), Signal::KILL);
+    }
+
     /// Stops node `id` properly, as `systemctl stop` does, and waits until it has ended.
     ///
     /// # Errors

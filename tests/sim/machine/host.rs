@@ -10,12 +10,13 @@ use parking_lot::Mutex;
 use rookery_base::clock::SharedClock;
 use rookery_base::disk::PacedDisk;
 use rookery_base::disk::SharedDisk;
-use rookery_base::ids::GroupId;
+use rookery_base::ids::{CellId, GroupId, IncarnationNumber};
 use rookery_base::rng::SystemRng;
 use rookery_base::threads::Threads;
 use rookery_broker::{Mailbox, Services, Worker, WorkerConfig};
 use rookery_check::history::Node;
 use rookery_cluster::control::SharedControl;
+use rookery_cluster::join::crashes::Registered;
 use rookery_config::Config;
 use rookery_net::SharedNet;
 use rookery_node::node::{Administration, Host, Stores};
@@ -52,6 +53,7 @@ pub struct Parts {
     pub stores: Option<Arc<Stores>>,
     pub administration: Option<Administration>,
     pub workers: Vec<RunningWorker>,
+    pub registered: Registered,
     /// Why the node has ended its process after a failure of its disk.
     pub fatal: Option<String>,
 }
@@ -163,6 +165,10 @@ impl Host for SimulatedHost {
         let earlier = self.parts.lock().stores.replace(stores.clone());
         drop(earlier);
         Ok(stores)
+    }
+
+    fn registered(&self, cell: CellId, number: IncarnationNumber) {
+        self.parts.lock().registered.insert(cell, number);
     }
 
     fn replica(&self, config: GroupConfig) -> GroupConfig {

@@ -90,7 +90,8 @@ impl Nemesis {
                 Effect::Unreliable => machine.stop(),
                 // The power fails between two steps of a write, if there is one soon.
                 _ if loses_power => machine.disk.power_fails_in(self.rng().range(1, 5)),
-                _ => self.kill(machine.node),
+                _ if machine.node % 3 == 0 => self.kill(machine.node),
+                _ => self.crash(machine.node),
             }
         }
         let ended = |node: &Node| !self.machine(*node).runs();

@@ -2,6 +2,7 @@
 //! judge them too.
 
 mod bystanders;
+mod crashes;
 mod dead_nodes;
 mod drains;
 mod flapping;

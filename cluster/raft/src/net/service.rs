@@ -86,15 +86,16 @@ impl RaftRpc for RaftService {
 /// Takes up the calls of one stream in order; they are answered as they are done.
 async fn take_calls(inner: Arc<Inner>, peer: NodeId, mut calls: Streaming<Calls>, answers: mpsc::Sender<Reply>) {
     let room = Arc::new(Semaphore::new(IN_HAND));
-    let mut closing = inner.closing();
+    let (mut closing, mut is_from_leader) = (inner.closing(), false);
     loop {
         let message = tokio::select! {
             message = calls.message() => message,
             _ = closing.wait_for(|closing| *closing) => return,
         };
-        let Ok(Some(message)) = message else { return };
+        let Ok(Some(message)) = message else { break };
         for call in message.calls {
             let id = call.id;
+            is_from_leader |= call.kind == i32::from(CallKind::NodeHeartbeat);
             let Ok(permit) = room.clone().try_acquire_owned() else {
                 let reply = refused(id, ReplyStatus::Refused, "too many calls are in progress");
                 if answers.send(reply).await.is_err() {
@@ -118,6 +119,10 @@ async fn take_calls(inner: Arc<Inner>, peer: NodeId, mut calls: Streaming<Calls>
                 drop(permit);
             });
         }
+    }
+    drop(answers);
+    if is_from_leader && inner.peers().channels().refuses(peer).await {
+        inner.node_heartbeats().lost(peer);
     }
 }
 

@@ -234,6 +234,44 @@ fn a_leader_that_died_is_replaced() {
     assert!(as_far_as_it_goes <= Duration::from_secs(8), "{as_far_as_it_goes:?}");
 }
 
+/// A world whose leader has served for a while, that leader, and its followers.
+fn led(nodes: u64, luck: u64) -> (World, NodeId, Vec<NodeId>) {
+    let mut world = World::new(nodes);
+    world.luck = luck;
+    world.run(Duration::from_secs(10));
+    let leader = world.leader().unwrap();
+    let followers = world.nodes.keys().copied().filter(|id| *id != leader).collect();
+    (world, leader, followers)
+}
+
+#[test]
+fn hints_replace_a_dead_leader_at_once_although_its_last_entries_come_later() {
+    for (nodes, luck) in [3, 5].into_iter().flat_map(|nodes| (0..10).map(move |luck| (nodes, luck))) {
+        let (mut world, old, followers) = led(nodes, luck);
+        world.down.insert(old);
+        world.run(STEP);
+        let vote = world.nodes[&old].vote;
+        for follower in followers {
+            world.nodes.get_mut(&follower).unwrap().pulse.lost(old, world.now);
+            world.send(old, follower, Sent::Append(vote));
+            world.run(STEP * (luck % 4) as u32);
+        }
+        world.run(Duration::from_millis(250));
+        assert!(world.leader().is_some(), "{nodes} nodes, {luck}: {:?}", world.elected);
+    }
+}
+
+#[test]
+fn a_wrong_hint_at_one_follower_deposes_nobody() {
+    let (mut world, leader, followers) = led(3, 1);
+    let elected = world.elected.clone();
+    for _ in 0..50 {
+        world.nodes.get_mut(&followers[0]).unwrap().pulse.lost(leader, world.now);
+        world.run(Duration::from_millis(330));
+    }
+    assert_eq!((world.leader(), world.elected), (Some(leader), elected));
+}
+
 /// The leader reaches one voter, which is one of a majority without the leader; another voter is down.
 #[test]
 fn a_leader_that_no_majority_answers_is_replaced() {

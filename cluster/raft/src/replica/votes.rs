@@ -83,6 +83,8 @@ impl Replica {
         let reply = self.judge(rpc, admits).await?;
         if reply.vote_granted {
             self.node_heartbeats.yields(self.group);
+        } else if admits {
+            self.node_heartbeats.outranks(self.group);
         }
         Ok(reply)
     }

@@ -156,6 +156,17 @@ spec:
             {{- if $s3.caSecret }}
             - {name: s3, mountPath: /etc/rookery/s3}
             {{- end }}
+        # All processes of a container end with the node, so its watchdog needs a container of its own.
+        - name: watchdog
+          image: {{ $image }}
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          args: [watchdog, --data-dir, /var/lib/rookery]
+          securityContext: {{- include "rookery.security" . | nindent 12 }}
+          resources:
+            requests: {cpu: 10m, memory: 16Mi}
+            limits: {memory: 128Mi}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/rookery, readOnly: true}
       volumes:
         - name: member
           configMap: {name: {{ $name }}}

@@ -296,6 +296,9 @@ pub struct Setup {
     /// Whether that home goes on serving while it is cut off.
     #[serde(default)]
     pub serves_cut_off: bool,
+    /// The longest that a client of another node may wait after one node was killed, if the run demands that.
+    #[serde(default)]
+    pub failover_ms: Option<u64>,
 }
 
 /// What a fault does to its nodes.

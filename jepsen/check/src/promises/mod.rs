@@ -6,6 +6,7 @@ mod backup;
 mod delivery;
 mod events;
 mod expiry;
+mod failover;
 mod hubs;
 mod jobs;
 mod nodes;
@@ -26,6 +27,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 pub use self::availability::RECOVERY;
+pub use self::failover::{Wait, longest_waits};
 pub use self::overload::{Bar, Figure, Trial, trials};
 use crate::facts::Facts;
 use crate::history::{Entry, SECOND, Time};
@@ -59,13 +61,14 @@ pub enum Promise {
     Ingest,
     Backup,
     Availability,
+    Failover,
     Health,
     Operation,
 }
 
 type Checker = fn(&Facts<'_>, &mut Finding);
 
-const PROMISES: [(Promise, &str, Checker); 25] = [
+const PROMISES: [(Promise, &str, Checker); 26] = [
     (Promise::P1, "changes by administrators last", admin::changes_last),
     (Promise::P2, "what is revoked is revoked everywhere", admin::revocations),
     (Promise::P3, "one connection for each client ID", takeover::check),
@@ -89,6 +92,7 @@ const PROMISES: [(Promise, &str, Checker); 25] = [
     (Promise::Ingest, "an accepted record is stored once", servers::ingest),
     (Promise::Backup, "a restored cluster has what the old one had", backup::check),
     (Promise::Availability, "with a majority up, every node serves every client ID", availability::majority),
+    (Promise::Failover, "after a crash, clients of the other nodes wait only briefly", failover::check),
     (Promise::Health, "\"ready\" and \"healthy\" are true", availability::health),
     (Promise::Operation, "no node panics or ends, and the manual's steps work", nodes::operation),
 ];

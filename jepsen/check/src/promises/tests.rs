@@ -264,6 +264,20 @@ fn a_majority_serves_everybody() {
 }
 
 #[test]
+fn after_a_kill_only_clients_of_the_killed_node_may_wait() {
+    let mut s = Script::new();
+    s.entries[0].event = Event::Begin(Box::new(Setup { failover_ms: Some(500), ..Setup::default() }));
+    let [killed, other] = [1, 2].map(|node| s.connect("ann", node));
+    let subscribe = |conn| Event::Subscribe { conn, filter: "t".to_owned() };
+    let suback = |conn| Event::Suback { conn, filter: "t".to_owned(), code: 1 };
+    s.add(subscribe(killed)).add(subscribe(other)).wait(1).fault("kill-one", &[1], Effect::Down);
+    assert_eq!(after!(s, Failover, s.add(suback(other)).wait(5).add(suback(killed))), NOTHING);
+    assert_eq!(after!(s, Failover, s.wait(1).add(suback(other))), ["slow"]);
+    assert_eq!(after!(s, Failover, s.wait(1).add(Event::Drained)), ["slow"], "it got no answer");
+    assert_eq!(after!(s, Failover, s.fault("pause-one", &[3], Effect::Down), s.wait(1).add(suback(other))), NOTHING);
+}
+
+#[test]
 fn ready_and_healthy_are_true() {
     let s = Script::new();
     let ready = |ready| Event::Ready { node: 1, ready, said: String::new() };

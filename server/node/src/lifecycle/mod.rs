@@ -14,6 +14,7 @@ pub(crate) mod removal;
 pub mod restore;
 pub(crate) mod sealing_key;
 pub(crate) mod stale_copy;
+pub mod watchdog;
 
 pub use error::{GONE, NodeError};
 pub(crate) use owner::note_address;

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_admin::api::Service;
+use rookery_base::blocking::spawn_blocking;
 use rookery_base::clock::{SharedClock, SystemClock};
+use rookery_base::ids::{CellId, IncarnationNumber};
 use rookery_base::rng::SystemRng;
 use rookery_base::thread_times::{self, ThreadTimes};
 use rookery_base::threads::Threads;
@@ -18,9 +20,10 @@ use rookery_raft::{GroupConfig, Groups};
 use rookery_storage::log::LogOpenError;
 use rookery_telemetry::Health;
 
+use crate::lifecycle::watchdog::RunningFile;
 use crate::replicas::stores::Stores;
 
-/// Gives a node its clock, network, threads and disk. Only a node that starts, or starts a replica, calls it.
+/// Gives a node its clock, network, threads and disk. Only a node that starts, registers or starts a replica calls it.
 pub trait Host: Send + Sync + 'static {
     /// The clocks.
     fn clock(&self) -> SharedClock;
@@ -57,6 +60,9 @@ pub trait Host: Send + Sync + 'static {
         ThreadTimes::new()
     }
 
+    /// The process has registered an incarnation, which a watchdog may end once the process has ended.
+    fn registered(&self, cell: CellId, number: IncarnationNumber);
+
     /// Sees each replica before it starts, and may change its settings.
     fn replica(&self, config: GroupConfig) -> GroupConfig {
         config
@@ -89,8 +95,12 @@ pub struct Administration {
     pub metadata: Metadata,
 }
 
-/// The machine that this process runs on, with its network between nodes.
-pub(super) struct ThisMachine(pub SharedNet);
+/// The machine that this process runs on.
+pub(super) struct ThisMachine {
+    /// The network between nodes.
+    pub net: SharedNet,
+    pub running: Option<&'static RunningFile>,
+}
 
 impl Host for ThisMachine {
     fn clock(&self) -> SharedClock {
@@ -98,7 +108,7 @@ impl Host for ThisMachine {
     }
 
     fn net(&self) -> SharedNet {
-        self.0.clone()
+        self.net.clone()
     }
 
     fn threads(&self, name: &'static str, count: usize) -> io::Result<Threads> {
@@ -107,6 +117,12 @@ impl Host for ThisMachine {
 
     fn thread_times(&self, cpu_time: &mut Duration) -> ThreadTimes {
         thread_times::read_if_busy(cpu_time)
+    }
+
+    fn registered(&self, cell: CellId, number: IncarnationNumber) {
+        if let Some(running) = self.running {
+            spawn_blocking(move || running.note(cell, number));
+        }
     }
 
     fn worker(&self, config: WorkerConfig) -> io::Result<Worker> {

@@ -103,6 +103,7 @@ impl Node {
     async fn open(&self, services: &Arc<NodeServices>, running: &mut Option<Running>) -> Result<(), NodeError> {
         let held = services.lease.status().wait_for(|status| status.held).await.ok().and_then(|it| it.incarnation);
         let Some(incarnation) = held else { return Ok(()) };
+        self.host.registered(services.cell, incarnation.number);
         if services.cell != CellId::CLUSTER {
             self.enter_home(services).await;
         } else {

@@ -67,6 +67,7 @@ use self::ports::ClientPorts;
 use crate::lifecycle::NodeError;
 use crate::lifecycle::authority::Authority;
 use crate::lifecycle::removal::Removal;
+use crate::lifecycle::watchdog::RunningFile;
 use crate::peers::card;
 pub use crate::replicas::stores::Stores;
 
@@ -78,12 +79,17 @@ enum End {
     IncarnationOver,
 }
 
-/// Serves until `stop` resolves. Runs on the control plane's runtime.
+/// Serves until `stop` resolves. Runs on the control plane's runtime. `running` is the file that a watchdog reads.
 ///
 /// # Errors
 /// Why the node cannot serve.
-pub async fn serve(config: Config, net: SharedNet, stop: LocalBoxFuture<'_, ()>) -> Result<(), NodeError> {
-    serve_on(Arc::new(ThisMachine(net)), fit_memory(config), stop).await
+pub async fn serve(
+    config: Config,
+    net: SharedNet,
+    running: Option<&'static RunningFile>,
+    stop: LocalBoxFuture<'_, ()>,
+) -> Result<(), NodeError> {
+    serve_on(Arc::new(ThisMachine { net, running }), fit_memory(config), stop).await
 }
 
 /// As [`serve`], on any host. The futures are boxed, because otherwise each calling crate would compile the whole node.
@@ -107,11 +113,11 @@ async fn run(host: Arc<dyn Host>, config: Config, mut stop: LocalBoxFuture<'_, (
     let removed = node.removal();
     let reason_to_stop = async {
         tokio::select! {
-                    () = stop => Ok(()),
-                    () = node.stopping() => Ok(()),
-                    gone = removed.happened() => Err(gone),
-        error = migrate::watch_for_old_peers(&node.files, &node.metadata, &node.peers) => Err(error),
-                }
+            () = stop => Ok(()),
+            () = node.stopping() => Ok(()),
+            gone = removed.happened() => Err(gone),
+            error = migrate::watch_for_old_peers(&node.files, &node.metadata, &node.peers) => Err(error),
+        }
     };
     let (mut in_cluster, mut at_home) = (None, None);
     let ends = tokio::join!(

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use rookery_base::consensus::BoxFuture;
 use rookery_base::ids::NodeId;
 use rookery_cluster::feeds;
+use rookery_cluster::join::crashes::CrashService;
 use rookery_cluster::join::reach::ReachService;
 use rookery_cluster::join::{AddressExchange, JoinAuthority, address_service, join_service};
 use rookery_cluster::leases::driver::Lease;
@@ -81,6 +82,7 @@ impl PeerPort {
         feeds::add_service_to(&mut peers, cluster.shards.sources(), Arc::new(self.groups.clone()));
         peers.add_service(address_service(exchange));
         peers.add_service(reach.server());
+        peers.add_service(crashes(self.cells.clone(), self.groups.clone()).server());
         peers.add_service(ingest::peer_service(cluster.features.ingest.clone()));
         let mut joins = Routes::builder();
         joins.add_service(join_service(self.authority));
@@ -103,6 +105,13 @@ impl PeerPort {
             }
         });
         Ok(Serving { stop, task })
+    }
+}
+
+fn crashes(cells: Arc<Cells>, groups: Groups) -> CrashService {
+    CrashService {
+        leases: Box::new(move |cell| Some(cells.get(cell)?.meta.clone())),
+        elect_without: Box::new(move |node| groups.note_lost(node)),
     }
 }
 
