@@ -181,6 +181,7 @@ impl Core {
             return self.count_dropped(tenant, DropReason::Corrupt, 1);
         };
         let topic = message.topic;
+        let payload_bytes = message.payload.len() as u64;
         if is_expired {
             client.session_mut().drop_job(taken);
             if !is_replay {
@@ -200,7 +201,7 @@ impl Core {
             return;
         }
         self.stats.publishes_delivered += 1;
-        self.tenants[tenant].count_delivered(1);
+        self.tenants[tenant].count_delivered(1, payload_bytes);
         if self.traces.are_on() {
             let detail = match attempts.deliveries {
                 _ if is_replay => "in a replay",

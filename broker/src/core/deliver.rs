@@ -82,7 +82,7 @@ impl Core {
             }
         }
         self.stats.publishes_delivered += delivered;
-        self.tenants[tenant].count_delivered(delivered);
+        self.tenants[tenant].count_delivered(delivered, delivered * message.payload.len() as u64);
         self.tenants.copied(tenant, written * message.copied_bytes(), self.room.capacity);
     }
 

@@ -45,7 +45,9 @@ impl Core {
         let Some((client, output)) = self.clients.connected(key) else { return };
         let (index, acl) = (client.tenant(), client.admitted().acl.clone());
         let tenant = &mut self.tenants[index];
+        let mut payload_bytes = 0;
         let terms = |message: &mut Message<'_>, delivery: Delivery| {
+            payload_bytes += message.payload.len() as u64;
             self.room.hold(tenant.broker(), message);
             let topic = message.topic;
             let mut all_ids =
@@ -60,7 +62,7 @@ impl Core {
         let pumped = client.session_mut().pump(now, output);
         let delivered = stretch.messages.len() as u64 - damaged;
         self.stats.publishes_delivered += delivered;
-        self.tenants[index].count_delivered(delivered);
+        self.tenants[index].count_delivered(delivered, payload_bytes);
         if damaged > 0 {
             self.count_dropped(index, DropReason::Corrupt, damaged);
         }

@@ -157,7 +157,7 @@ impl Core {
             return self.refuse_publish(now, key, &publish, topic, why);
         }
         self.stats.publishes_received += 1;
-        self.tenants[tenant].count_publish();
+        self.tenants[tenant].count_publish(publish.payload.len());
         self.stats.payload_bytes_received += publish.payload.len() as u64;
         let mut published = match self.commit(now, &origin, &plan, &mut message) {
             Ok(published) => published,

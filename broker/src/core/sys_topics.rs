@@ -10,6 +10,7 @@ use std::time::Duration;
 use rookery_base::clock::Moment;
 use rookery_base::ids::{BrokerId, NodeId, WorkerId};
 use rookery_base::topics::matches;
+use rookery_shard::QueueSize;
 use rookery_shard::worker_api::Counters;
 
 use self::load::Load;
@@ -32,6 +33,8 @@ pub struct Facts {
     pub uptime: Duration,
     /// The broker's retained messages.
     pub retained: usize,
+    /// Its retained messages and those in its queues on disk, in the whole cluster.
+    pub stored: QueueSize,
     /// This node.
     pub node: NodeId,
     /// Nodes whose lease is live.
@@ -253,7 +256,7 @@ impl Core {
         match self.clients.deliver_own(now, to.conn, &mut message, to.qos, retain, &to.ids) {
             Some(Delivery::Written | Delivery::Queued) => {
                 self.stats.publishes_delivered += 1;
-                self.tenants[tenant].count_delivered(1);
+                self.tenants[tenant].count_delivered(1, value.len() as u64);
             }
             Some(Delivery::Dropped(why)) => self.count_dropped(tenant, DropReason::Subscriber(why), 1),
             None => {}
@@ -266,7 +269,7 @@ impl Core {
 fn values(broker: BrokerId, bulletin: &dyn Bulletin) -> Vec<(String, String)> {
     let facts = bulletin.facts(broker);
     let Overview { figures, load, totals } = bulletin.overview(broker);
-    let Figures { counts, connected, subscriptions } = figures;
+    let Figures { counts, connected, subscriptions, shared_subscriptions } = figures;
     let own = [
         ("version", concat!("rookery version ", env!("CARGO_PKG_VERSION")).to_owned()),
         ("uptime", format!("{} seconds", facts.uptime.as_secs())),
@@ -278,11 +281,17 @@ fn values(broker: BrokerId, bulletin: &dyn Bulletin) -> Vec<(String, String)> {
         ("clients/inactive", "0".to_owned()),
         ("clients/total", connected.to_string()),
         ("subscriptions/count", subscriptions.to_string()),
+        ("shared_subscriptions/count", shared_subscriptions.to_string()),
         ("retained messages/count", facts.retained.to_string()),
+        ("messages/stored", facts.stored.messages.to_string()),
+        ("store/messages/count", facts.stored.messages.to_string()),
+        ("store/messages/bytes", facts.stored.bytes.to_string()),
         ("messages/received", counts.received.to_string()),
         ("messages/sent", counts.sent.to_string()),
         ("bytes/received", counts.bytes_received.to_string()),
         ("bytes/sent", counts.bytes_sent.to_string()),
+        ("publish/bytes/received", counts.payload_received.to_string()),
+        ("publish/bytes/sent", counts.payload_sent.to_string()),
         ("publish/messages/received", counts.received.to_string()),
         ("publish/messages/sent", counts.sent.to_string()),
         ("publish/messages/dropped", counts.dropped.values().sum::<u64>().to_string()),

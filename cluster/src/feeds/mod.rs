@@ -209,6 +209,11 @@ impl Feeds {
         usage.flatten().fold(QueueSize::default(), |all, (_, size)| all + size)
     }
 
+    /// What a broker's queues hold in all shards, as their leaders have last reported it.
+    pub fn queued_of(&self, broker: BrokerId) -> QueueSize {
+        self.0.pressure.lock().held(broker).unwrap_or_default()
+    }
+
     /// The number of shards for which this node refuses publishes, because a disk is nearly full.
     pub fn shards_without_room(&self) -> usize {
         self.0.pressure.lock().shards_without_room()

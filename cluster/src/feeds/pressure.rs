@@ -132,7 +132,7 @@ impl Pressure {
         self.has_changed |= set(&mut self.refusals.brokers, broker, refuses);
     }
 
-    fn held(&self, broker: BrokerId) -> Option<QueueSize> {
+    pub(super) fn held(&self, broker: BrokerId) -> Option<QueueSize> {
         self.usage.get(&broker).map(|shards| shards.values().fold(QueueSize::default(), |all, one| all + *one))
     }
 

@@ -73,7 +73,7 @@ impl Core {
             return self.refuse_publish(now, key, publish, topic, FULL);
         }
         self.stats.publishes_received += 1;
-        self.tenants[tenant].count_publish();
+        self.tenants[tenant].count_publish(publish.payload.len());
         self.stats.payload_bytes_received += publish.payload.len() as u64;
         let ack = publish.packet_id.and_then(|packet_id| {
             let session = self.clients.active(key)?.session_mut();

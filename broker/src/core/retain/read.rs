@@ -206,7 +206,7 @@ impl Core {
         match self.clients.deliver_own(now, key, &mut message, options.qos, true, &ids) {
             Some(Delivery::Written | Delivery::Queued) => {
                 self.stats.publishes_delivered += 1;
-                self.tenants[tenant].count_delivered(1);
+                self.tenants[tenant].count_delivered(1, message.payload.len() as u64);
             }
             Some(Delivery::Dropped(why)) => self.drop_delivery(tenant, DropReason::Subscriber(why), key, &message),
             None => {}

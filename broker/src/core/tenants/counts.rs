@@ -11,6 +11,10 @@ pub struct Counts {
     pub received: u64,
     /// PUBLISH packets written or queued for clients.
     pub sent: u64,
+    /// Bytes of the payloads in `received`.
+    pub payload_received: u64,
+    /// Bytes of the payloads in `sent`.
+    pub payload_sent: u64,
     /// Bytes received from clients after their CONNACK.
     pub bytes_received: u64,
     /// Bytes that the clients' sockets have accepted.
@@ -34,6 +38,8 @@ pub struct Figures {
     pub connected: u64,
     /// Subscriptions of connections.
     pub subscriptions: u64,
+    /// The shared ones among them.
+    pub shared_subscriptions: u64,
 }
 
 impl Figures {
@@ -42,6 +48,8 @@ impl Figures {
         let (counts, more) = (&mut self.counts, &other.counts);
         counts.received += more.received;
         counts.sent += more.sent;
+        counts.payload_received += more.payload_received;
+        counts.payload_sent += more.payload_sent;
         counts.connections += more.connections;
         counts.from_programs += more.from_programs;
         counts.bytes_from_programs += more.bytes_from_programs;
@@ -52,6 +60,7 @@ impl Figures {
         }
         self.connected += other.connected;
         self.subscriptions += other.subscriptions;
+        self.shared_subscriptions += other.shared_subscriptions;
         self
     }
 }

@@ -77,6 +77,7 @@ pub struct Tenant {
     subscriptions: u64,
     /// Those among them whose filter begins with [`SYS`].
     to_figures: u64,
+    shared_subscriptions: u64,
     delivered: Delivered,
     pub(super) redelivery: Redelivery,
     pub(super) account: Account,
@@ -107,6 +108,7 @@ impl Tenant {
             connections: 0,
             subscriptions: 0,
             to_figures: 0,
+            shared_subscriptions: 0,
             delivered: Delivered::default(),
             redelivery: Redelivery::default(),
             account: Account::default(),

@@ -25,7 +25,8 @@ impl Bulletin for Board {
     }
     fn facts(&self, broker: BrokerId) -> Facts {
         let retained = broker.0 as usize;
-        Facts { uptime: Duration::from_millis(7999), retained, node: NodeId(1), live: 2, members: 3 }
+        let stored = rookery_shard::QueueSize { messages: 12, bytes: 345 };
+        Facts { uptime: Duration::from_millis(7999), retained, stored, node: NodeId(1), live: 2, members: 3 }
     }
     fn watch(&mut self, broker: BrokerId, until: Moment) {
         self.watched.lock().unwrap().watch(broker, until);
@@ -112,6 +113,9 @@ fn a_subscriber_is_told_at_once_and_then_now_and_then() {
         ("clients/total", "2"),
         ("subscriptions/count", "1"),
         ("retained messages/count", "9"),
+        ("messages/stored", "12"),
+        ("store/messages/count", "12"),
+        ("store/messages/bytes", "345"),
         ("messages/received", "1"),
         ("messages/sent", "0"),
         ("publish/messages/dropped", "0"),
@@ -119,7 +123,7 @@ fn a_subscriber_is_told_at_once_and_then_now_and_then() {
     for (topic, value) in expected {
         assert_eq!(told.get(&format!("$SYS/broker/{topic}")).map(String::as_str), Some(value), "{topic}");
     }
-    assert_eq!(told.len(), expected.len() + 7);
+    assert_eq!(told.len(), expected.len() + 10);
     assert_ne!(told["$SYS/broker/bytes/received"], "0");
     w.tick(9_999);
     assert_eq!(w.figures(a).0.len(), 0);
@@ -129,8 +133,24 @@ fn a_subscriber_is_told_at_once_and_then_now_and_then() {
     let (told, retained) = w.figures(a);
     assert!(!retained);
     assert_eq!(told["$SYS/broker/messages/received"], "2");
-    assert_eq!(told["$SYS/broker/messages/sent"], "17");
+    assert_eq!(told["$SYS/broker/messages/sent"], "23");
     assert_ne!(told["$SYS/broker/bytes/sent"], "0");
+}
+
+#[test]
+fn payload_bytes_and_shared_subscriptions_are_counted() {
+    let (mut all, _) = worlds(1);
+    let w = &mut all[0];
+    let member = w.watcher("member", "$share/g/t");
+    w.wants(member, filter("$share/g/t"));
+    w.watcher("a", "t");
+    let p = w.watcher("p", "t");
+    let publish = Publish { topic: "t".into(), payload: "12345".into(), ..Publish::default() };
+    w.packet(p, Version::V5, &Packet::Publish(Box::new(publish)));
+    let watcher = w.watcher("watcher", "$SYS/broker/#");
+    let told = w.figures(watcher).0;
+    let topics = ["publish/bytes/received", "publish/bytes/sent", "shared_subscriptions/count"];
+    assert_eq!(topics.map(|topic| &*told[&format!("$SYS/broker/{topic}")]), ["5", "15", "1"]);
 }
 
 #[test]

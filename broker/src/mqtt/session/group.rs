@@ -11,6 +11,8 @@ use crate::mqtt::codec::{Forwardable, PublishHead, encode_publish_header, publis
 pub struct GroupDelivery {
     /// Messages that are in the outbound buffer.
     pub written: u64,
+    /// The size of their payloads.
+    pub payload_bytes: u64,
     /// Messages dropped because they exceed the client's Maximum Packet Size (MQTT-3.1.2-25).
     pub too_large: u64,
     /// Messages dropped because the client does not read fast enough.
@@ -55,6 +57,7 @@ impl Session {
             out.copy(&header);
             out.copy(payload);
             done.written += 1;
+            done.payload_bytes += payload.len() as u64;
         }
         done
     }
@@ -101,7 +104,10 @@ mod tests {
                 match single.deliver(Moment::default(), to, &mut message, QoS::AtMostOnce, false, &[]) {
                     Delivery::Dropped(Dropped::TooLarge) => expected.too_large += 1,
                     Delivery::Dropped(_) => expected.slow += 1,
-                    Delivery::Written | Delivery::Queued => expected.written += 1,
+                    Delivery::Written | Delivery::Queued => {
+                        expected.written += 1;
+                        expected.payload_bytes += payload.len() as u64;
+                    }
                 }
             }
             let mut group = OutBuffer::default();

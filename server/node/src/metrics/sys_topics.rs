@@ -7,7 +7,9 @@ use parking_lot::Mutex;
 use rookery_base::clock::{Moment, SharedClock};
 use rookery_base::ids::{BrokerId, NodeId, WorkerId};
 use rookery_broker::core::{Bulletin, Facts, Figures, Overview, Watched};
+use rookery_cluster::feeds::Feeds;
 use rookery_metadata::Metadata;
+use rookery_shard::QueueSize;
 use rookery_storage::retained::store::Store;
 use tokio::sync::Notify;
 
@@ -21,6 +23,8 @@ pub struct NodeFigures {
     pub since: Moment,
     pub metadata: Metadata,
     pub store: Store,
+    /// Set for the workers, which start after it.
+    pub feeds: Option<Feeds>,
     pub watched: Arc<Mutex<Watched>>,
     /// Notified at each tick of a worker that has a subscriber.
     pub demand: Arc<Notify>,
@@ -43,9 +47,12 @@ impl Bulletin for NodeFigures {
 
     fn facts(&self, broker: BrokerId) -> Facts {
         let view = self.metadata.view();
+        let retained = self.store.totals_of(broker);
+        let queued = self.feeds.as_ref().map(|feeds| feeds.queued_of(broker)).unwrap_or_default();
         Facts {
             uptime: self.clock.now().since(self.since),
-            retained: self.store.totals_of(broker).messages,
+            retained: retained.messages,
+            stored: queued + QueueSize { messages: retained.messages as u64, bytes: retained.bytes as u64 },
             node: self.node,
             live: view.live_set().len(),
             members: view.nodes().count(),

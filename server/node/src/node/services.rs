@@ -126,8 +126,18 @@ impl NodeServices {
         };
         let (since, watched) = (clock.now(), Arc::default());
         let demand = parts.sys_demand.clone();
-        let figures =
-            |interval| NodeFigures { interval, workers, node, clock, since, metadata, store, watched, demand };
+        let figures = |interval| NodeFigures {
+            interval,
+            workers,
+            node,
+            clock,
+            since,
+            metadata,
+            store,
+            feeds: None,
+            watched,
+            demand,
+        };
         Arc::new(Self {
             cells,
             stats: Mutex::default(),
@@ -228,7 +238,7 @@ impl Services for NodeServices {
     }
 
     fn bulletin(&self) -> Option<Box<dyn Bulletin>> {
-        self.figures.clone().map(|figures| Box::new(figures) as Box<dyn Bulletin>)
+        Some(Box::new(NodeFigures { feeds: self.feeds.get().cloned(), ..self.figures.clone()? }))
     }
 
     fn recognise(&self, request: &AuthRequest) -> Option<Admitted> {

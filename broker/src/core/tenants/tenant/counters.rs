@@ -41,8 +41,9 @@ impl Tenant {
     }
 
     /// Counts a PUBLISH that was accepted from a client.
-    pub fn count_publish(&mut self) {
+    pub fn count_publish(&mut self, payload_bytes: usize) {
         self.counts.received += 1;
+        self.counts.payload_received += payload_bytes as u64;
     }
 
     /// Counts a message of so many bytes that was accepted over HTTP or gRPC.
@@ -61,9 +62,10 @@ impl Tenant {
         self.counts.bytes_sent += bytes;
     }
 
-    /// Counts publishes that were written or queued for clients.
-    pub fn count_delivered(&mut self, n: u64) {
+    /// Counts publishes that were written or queued for clients, and the bytes of all their payloads.
+    pub fn count_delivered(&mut self, n: u64, payload_bytes: u64) {
         self.counts.sent += n;
+        self.counts.payload_sent += payload_bytes;
     }
 
     /// Counts publishes that were not delivered.
@@ -76,7 +78,12 @@ impl Tenant {
     /// The tenant's figures on this worker.
     pub(in crate::core::tenants) fn figures(&self) -> Figures {
         let connected = self.connections.into();
-        Figures { counts: self.counts.clone(), connected, subscriptions: self.subscriptions }
+        Figures {
+            counts: self.counts.clone(),
+            connected,
+            subscriptions: self.subscriptions,
+            shared_subscriptions: self.shared_subscriptions,
+        }
     }
 
     pub(in crate::core::tenants) fn into_counts(self) -> Counts {

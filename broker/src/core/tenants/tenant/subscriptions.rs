@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use rookery_shard::worker_api::Need;
 
-use super::{Delivered, SYS, Subscriber, Tenant, kept_bytes};
+use super::{Delivered, SYS, Subscriber, Tenant, is_shared, kept_bytes};
 use crate::core::keys::ConnKey;
 use crate::core::tenants::{Member, Options};
 
@@ -72,6 +72,7 @@ impl Tenant {
             self.subscriptions += 1;
             self.kept_bytes.filters += kept_bytes::of_subscription(filter);
             self.to_figures += u64::from(filter.starts_with(SYS));
+            self.shared_subscriptions += u64::from(is_shared(filter));
         }
         let untold = &mut self.untold[need as usize];
         match untold.get(filter) {
@@ -102,6 +103,7 @@ impl Tenant {
         }
         self.kept_bytes.filters -= kept_bytes::of_subscription(filter);
         self.to_figures -= u64::from(filter.starts_with(SYS));
+        self.shared_subscriptions -= u64::from(is_shared(filter));
         self.forget_if_unheld(filter, need)
     }
 
