@@ -134,6 +134,8 @@ pub struct RemoteServer {
     pub omits_bridge_bit: bool,
     /// The URLs that the link tries in turn when it cannot connect to `url`.
     pub further_urls: Vec<String>,
+    /// Whether the link stays at a further URL when `url` works again. Set only together with `further_urls`.
+    pub is_round_robin: bool,
 }
 
 impl RemoteServer {

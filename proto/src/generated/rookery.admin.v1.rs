@@ -2193,6 +2193,8 @@ pub struct Link {
     /// "none", "local", "remote" or "both".
     #[prost(string, tag = "35")]
     pub clean_session: ::prost::alloc::string::String,
+    #[prost(bool, tag = "36")]
+    pub round_robin: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CreateLinkRequest {
@@ -2266,7 +2268,7 @@ pub struct CreateLinkRequest {
     /// Publish the state only at this broker.
     #[prost(bool, tag = "29")]
     pub state_local_only: bool,
-    /// Further addresses of the server. When the link cannot connect, it tries the next one, and stays there while it works.
+    /// Further addresses of the server. When the link cannot connect, it tries the next one. It returns to `url` when that works again.
     #[prost(string, repeated, tag = "30")]
     pub further_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// The brokers at which no messages wait during an outage: "none", "local", "remote" or "both". Empty: none.
@@ -2275,8 +2277,12 @@ pub struct CreateLinkRequest {
     /// Create the link even if `outbound.allow` lacks its address. It connects only when the nodes allow that address.
     #[prost(bool, tag = "32")]
     pub allow_later: bool,
+    /// Stay at a further URL until that one fails.
+    #[prost(bool, tag = "33")]
+    pub round_robin: bool,
 }
-/// What is absent or empty stays as it is. But a URL replaces all credentials, `further_urls`, `alpn` and `no_bridge_bit` too.
+/// What is absent or empty stays as it is. But a URL replaces all credentials, `further_urls`, `round_robin`, `alpn` and
+/// `no_bridge_bit` too.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UpdateLinkRequest {
     /// Name or ID.
@@ -2335,6 +2341,11 @@ pub struct UpdateLinkRequest {
     /// "none", "local", "remote" or "both".
     #[prost(string, tag = "23")]
     pub clean_session: ::prost::alloc::string::String,
+    #[prost(bool, tag = "24")]
+    pub round_robin: bool,
+    /// Accept the URLs even if `outbound.allow` lacks their addresses.
+    #[prost(bool, tag = "25")]
+    pub allow_later: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListLinksRequest {

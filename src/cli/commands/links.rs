@@ -71,6 +71,12 @@ pub struct Credentials {
     /// A further address of the server, to try when the bridge cannot connect. May be repeated.
     #[arg(long = "further-url", value_name = "URL")]
     further_urls: Vec<String>,
+    /// Stay at a further address when the first one works again.
+    #[arg(long, requires = "further_urls")]
+    round_robin: bool,
+    /// Accept the URL even if the nodes' outbound.allow lacks its address. The bridge connects once that is allowed.
+    #[arg(long)]
+    allow_later: bool,
     /// The bridge's client ID at the other broker. A Rookery broker requires the one that the token was issued for.
     #[arg(long, value_name = "ID")]
     client_id: Option<String>,
@@ -113,9 +119,6 @@ pub enum LinkCommand {
         traffic: Traffic,
         #[command(flatten)]
         credentials: Credentials,
-        /// Create it even if the nodes' outbound.allow lacks its address. It connects once that is allowed.
-        #[arg(long)]
-        allow_later: bool,
     },
     /// List the bridges of a broker.
     List {
@@ -158,8 +161,8 @@ pub fn run(api: &Api, command: LinkCommand) -> Result<(), Failure> {
         request_id: request_id.clone(),
     };
     let shown = match command {
-        LinkCommand::Create { which, to, traffic, credentials, allow_later } => {
-            let message = creation(traffic.added_to(credentials.read(named(which), &to)?), allow_later)?;
+        LinkCommand::Create { which, to, traffic, credentials } => {
+            let message = creation(traffic.added_to(credentials.read(named(which), &to)?))?;
             call!(api, Links.create(message))?
         }
         LinkCommand::Update { which, to, traffic, credentials } => {
@@ -265,6 +268,8 @@ impl Credentials {
             request_id,
             url: url.to_owned(),
             further_urls: self.further_urls,
+            round_robin: self.round_robin,
+            allow_later: self.allow_later,
             to_namespace: to_namespace.to_owned(),
             to_broker: to_broker.to_owned(),
             mqtt_version: self.mqtt_version.unwrap_or_default(),
@@ -281,7 +286,7 @@ impl Credentials {
     }
 }
 
-fn creation(mut r: UpdateLinkRequest, allow_later: bool) -> Result<CreateLinkRequest, Failure> {
+fn creation(mut r: UpdateLinkRequest) -> Result<CreateLinkRequest, Failure> {
     // A node of 0.2.0 knows only the fields for a single rule.
     let single = match r.rules.len() {
         0 => return Err(Failure::usage("a bridge needs --filter or --rule")),
@@ -291,7 +296,8 @@ fn creation(mut r: UpdateLinkRequest, allow_later: bool) -> Result<CreateLinkReq
     Ok(CreateLinkRequest {
         url: r.url,
         further_urls: r.further_urls,
-        allow_later,
+        round_robin: r.round_robin,
+        allow_later: r.allow_later,
         clean_session: r.clean_session,
         to_namespace: r.to_namespace,
         to_broker: r.to_broker,

@@ -5,12 +5,15 @@ mod servers;
 
 use std::ops::Range;
 
+use futures_util::FutureExt as _;
 use rookery_broker::mqtt::codec::{Publish, QoS};
 use rookery_edge::client::{Client, Event, Options, Scheme};
 use serde_json::Value;
+use tokio::net::TcpListener;
+use tokio::time::timeout;
 
-use crate::dev::{Cluster, until};
-use crate::harness::{connect, credentials, get, next_message, start, start_several};
+use crate::dev::{Cluster, DEADLINE, until};
+use crate::harness::{connect, credentials, get, next_message, reconfigure, start, start_several};
 
 /// Runs a command for the demo namespace at a node.
 async fn try_at(cluster: &Cluster, node: u64, words: &str) -> Result<Value, String> {
@@ -83,7 +86,6 @@ async fn links_in_one_cluster_rename_buffer_and_make_no_loop() {
         ("--to second --remote-prefix a", "its filter at the other broker"),
         ("--to second --qos 3", "0, 1 or 2"),
         ("--to second --direction in --local-prefix $events/", "cannot publish"),
-        ("--to mqtts://192.0.2.1", "only to public ones"),
         ("--to mqtt://me:secret@127.0.0.1", "must not contain a user name"),
         ("--to mqtt://127.0.0.1 --alpn mqtt", "mqtts://"),
     ] {
@@ -149,6 +151,27 @@ async fn links_in_one_cluster_rename_buffer_and_make_no_loop() {
     cli(&cluster, "link delete a").await;
     let is_gone = async || !cli(&cluster, "client list").await.to_string().contains("$link/a/");
     until("its session has ended", is_gone).await.expect("in time");
+}
+
+#[tokio::test]
+#[ignore = "cluster: starts real nodes"]
+async fn a_link_may_wait_until_its_address_is_allowed() {
+    const ALLOWING: &str = "allow = \"127.0.0.0/8,::1\"";
+    const FORBIDDING: &str = "allow = []";
+    let mut cluster = start(1).await;
+    reconfigure(&mut cluster, |settings| settings.replace(ALLOWING, FORBIDDING)).await;
+    let server = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let to = format!("--to mqtts://{}", server.local_addr().expect("is bound"));
+    for command in [format!("link create a --filter t {to}"), format!("link update a {to} --user me")] {
+        refused(&cluster, &command, "only to public ones").await;
+        let waiting = cli(&cluster, &format!("{command} --allow-later")).await;
+        assert!(waiting["state"] == "retrying" && waiting["warnings"].to_string().contains("outbound.allow"));
+    }
+    publish(&mut connect(&cluster, 1, &credentials(&cluster)[0]).await, "t", 0..1).await;
+    shows(&cluster, "a", "backlog", 1).await;
+    assert!(server.accept().now_or_never().is_none());
+    reconfigure(&mut cluster, |settings| settings.replace(FORBIDDING, ALLOWING)).await;
+    timeout(DEADLINE, server.accept()).await.expect("in time").expect("it connects");
 }
 
 #[tokio::test]

@@ -28,7 +28,8 @@ pub const CLAIM: &str = "rookery-claim";
 pub const LINK: &str = "rookery-link";
 /// Names a broker that the message has left by a link. A message has one for each link.
 pub const VIA: &str = "rookery-via";
-/// Says to which message the [`VIA`] properties belong: their number, and hashes of the topic and of the payload.
+/// Says to which message the [`VIA`] properties belong: their number, and hashes of the topic and of the payload. A
+/// hash of the topic before the last link may follow.
 pub const VIA_OF: &str = "rookery-via-of";
 /// Names the push subscription that has given up on a message.
 pub const SUBSCRIPTION: &str = "rookery-subscription";
@@ -63,6 +64,9 @@ pub fn payload_hash(payload: &[u8]) -> u64 {
 pub struct Route {
     left: Vec<String>,
     payload: u32,
+    /// See [`Route::remember_topic`]: what the last link has stored, and what the next one stores.
+    former_topic: Option<u32>,
+    topic: Option<u32>,
 }
 
 impl Route {
@@ -73,26 +77,29 @@ impl Route {
     pub fn take(message: &mut Publish) -> Self {
         let payload = payload_hash(&message.payload) as u32;
         let mut left = Vec::new();
-        let mut owner = None;
+        let mut owner = String::new();
         message.properties.user_properties.retain_mut(|(name, value)| {
             match name.as_str() {
                 VIA => left.push(std::mem::take(value)),
-                VIA_OF => owner = parse_owner(value),
+                VIA_OF => owner = std::mem::take(value),
                 _ => return true,
             }
             false
         });
+        let mut numbers = owner.split('.').map_while(|it| u32::from_str_radix(it, 16).ok());
+        let mut former_topic = None;
         // A link of 0.2.0 adds a hop and leaves the hashes as they were.
-        if let Some([hops, old_topic, old_payload]) = owner
+        if let [Some(hops), Some(old_topic), Some(old_payload), former] = [(); 4].map(|()| numbers.next())
             && hops as usize == left.len()
         {
+            former_topic = former;
             match (old_topic == name_hash(&message.topic) as u32, old_payload == payload) {
                 (true, true) => {}
                 (false, false) => left.clear(),
                 _ => left.fill(UNNAMED.to_owned()),
             }
         }
-        Self { left, payload }
+        Self { left, payload, former_topic, topic: None }
     }
 
     /// Whether the message may go from the broker named `from` to the one named `to`.
@@ -105,6 +112,16 @@ impl Route {
         self.left.last().is_some_and(|last| last == broker)
     }
 
+    /// Stores the topic that the message has before this link renames it, for [`Route::had_other_topic`].
+    pub fn remember_topic(&mut self, topic: &str) {
+        self.topic = Some(name_hash(topic) as u32);
+    }
+
+    /// Whether the last link is known to have got the message with another topic than this.
+    pub fn had_other_topic(&self, topic: &str) -> bool {
+        self.former_topic.is_some_and(|former| former != name_hash(topic) as u32)
+    }
+
     /// The message begins a new way, on which it may return to the brokers that it has left.
     pub fn clear(&mut self) {
         self.left.clear();
@@ -112,15 +129,13 @@ impl Route {
 
     /// Puts the route back with the broker `from`. The message has the topic for its destination.
     pub fn put(self, message: &mut Publish, from: &str) {
-        let owner = format!("{:x}.{:x}.{:x}", self.left.len() + 1, name_hash(&message.topic) as u32, self.payload);
+        let mut owner = format!("{:x}.{:x}.{:x}", self.left.len() + 1, name_hash(&message.topic) as u32, self.payload);
+        if let Some(topic) = self.topic {
+            owner = format!("{owner}.{topic:x}");
+        }
         let hops = self.left.into_iter().chain([from.to_owned()]).map(|broker| (VIA.to_owned(), broker));
         message.properties.user_properties.extend(hops.chain([(VIA_OF.to_owned(), owner)]));
     }
-}
-
-fn parse_owner(text: &str) -> Option<[u32; 3]> {
-    let mut numbers = text.split('.').map(|it| u32::from_str_radix(it, 16).ok());
-    Some([numbers.next()??, numbers.next()??, numbers.next()??])
 }
 
 #[cfg(test)]

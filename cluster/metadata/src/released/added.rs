@@ -27,7 +27,7 @@ const IN_0_3_0: &[(&str, &str)] = &[
     ("QueueChange::Update", "broker name patch"),
     ("QueueOptions", "ack_timeout_s is_replay_only max_deliveries retries_on_error when_full"),
     ("QueuePatch", "ack_timeout_s is_replay_only keep_s max_deliveries partition_bytes retries_on_error when_full"),
-    ("RemoteServer", "alpn falls_back further_urls omits_bridge_bit"),
+    ("RemoteServer", "alpn falls_back further_urls is_round_robin omits_bridge_bit"),
     ("Side", "Local Remote"),
     ("User", "is_deleted"),
 ];

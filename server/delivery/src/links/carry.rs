@@ -1,6 +1,7 @@
 //! Serves the two connections of a link until one of them fails.
 
 use std::future::poll_fn;
+use std::pin::pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -48,7 +49,15 @@ struct Pair<'a> {
     reading: Option<BoxFuture<'a, Vec<Publish>>>,
 }
 
-pub async fn carry(topics: &Topics, ends: [Opened; 2], history: &mut History, owner: &impl Owner) -> End {
+/// Also ends when `leave` does.
+pub async fn carry(
+    topics: &Topics,
+    ends: [Opened; 2],
+    history: &mut History,
+    owner: &impl Owner,
+    leave: impl Future<Output = ()>,
+) -> End {
+    let mut leave = pin!(leave);
     let terms = ends.each_ref().map(|end| end.terms.clone());
     let mut connections = ends.map(|end| Duplex::new(end.connection));
     let splice = Splice::begin(topics, terms, history, &mut outputs(&mut connections));
@@ -58,7 +67,7 @@ pub async fn carry(topics: &Topics, ends: [Opened; 2], history: &mut History, ow
     ticks.reset();
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let end = poll_fn(|cx| {
-        let mut result = Ok(());
+        let mut result = if leave.as_mut().poll(cx).is_ready() { Err(End::Restart) } else { Ok(()) };
         while result.is_ok() && ticks.poll_tick(cx).is_ready() {
             result = pair.splice.tick(owner.lags(), &mut outputs(&mut pair.connections));
         }

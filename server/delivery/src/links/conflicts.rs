@@ -76,8 +76,13 @@ pub struct Conflicts {
     is_awaited: bool,
 }
 
-fn value_of(payload: &[u8]) -> u64 {
+/// Identifies a whole payload.
+pub fn value_of(payload: &[u8]) -> u64 {
     payload.chunks(HASHED_BYTES).fold(0, |hash, part| mix(hash ^ payload_hash(part)))
+}
+
+fn key_of(local: &str, remote: &str) -> u64 {
+    mix(name_hash(local)) ^ name_hash(remote)
 }
 
 impl Conflicts {
@@ -100,9 +105,23 @@ impl Conflicts {
 
     /// The link has passed on a retained message. It has the topic `local` at the own broker, and `remote` at the other one.
     pub fn note(&mut self, from: Side, local: &str, remote: &str, payload: &[u8]) {
-        let key = mix(name_hash(local)) ^ name_hash(remote);
+        let key = key_of(local, remote);
         let value = value_of(payload);
         self.remember(from, key, value);
+        self.compare(from, local, key, value);
+    }
+
+    /// The own broker has this value from `from`. Another node may have passed it on just before this one took over.
+    pub fn recall(&mut self, from: Side, local: &str, remote: &str, payload: &[u8]) {
+        self.remember(from, key_of(local, remote), value_of(payload));
+    }
+
+    /// The other broker has this value, which came by the link. If the own one's came by the link too, they are swapped.
+    pub fn note_stored(&mut self, local: &str, remote: &str, payload: &[u8]) {
+        self.compare(Side::Local, local, key_of(local, remote), value_of(payload));
+    }
+
+    fn compare(&mut self, from: Side, local: &str, key: u64, value: u64) {
         let Some(opposite) = self.writes[from.other() as usize].get(&key).map(|it| it.value) else { return };
         self.close(local);
         if opposite != value && self.open_bytes < MAX_CONFLICT_BYTES {

@@ -2,8 +2,10 @@
 
 use std::num::{NonZeroU16, NonZeroU32};
 use std::sync::Arc;
+use std::time::Duration;
 
 use rookery_base::blocking::spawn_blocking;
+use rookery_base::clock::UnixMillis;
 use rookery_base::ids::{BrokerId, ClientId};
 use rookery_base::limits::USUAL_PACKET_BYTES;
 use rookery_base::topics::{TopicRules, Variables, name_hash};
@@ -20,7 +22,7 @@ use rookery_edge::outbound::CONNECT_TIMEOUT;
 use rookery_metadata::{Link, RemoteServer, Side};
 use rookery_net::BoxStream;
 use rookery_shard::worker_api::{ClientsAsked, RetainedWanted, SeenRetained, TrafficAsked};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::dialect::{Dialect, is_unknown, may_be_unknown};
 use super::splice::Terms;
@@ -35,6 +37,11 @@ const WINDOW_311: u16 = 20;
 const KEEP_ALIVE: u16 = 300;
 /// Maximum number of a link's subscriptions in this cluster. During an update, it has those of the old and the new rules.
 const MAX_SUBSCRIPTIONS: usize = 256;
+/// Most retained messages in a page.
+const PAGE_MESSAGES: usize = 1024;
+/// How often the link asks for a page that the node cannot read now, and the pause in between.
+const PAGE_ATTEMPTS: u32 = 20;
+const PAGE_PAUSE: Duration = Duration::from_millis(250);
 
 /// Connects links.
 pub struct Dialer {
@@ -100,11 +107,37 @@ impl Dialer {
         let Some(SeenRetained { packet, .. }) = found.traffic.retained?.0.pop() else {
             return Some(Publish { topic, qos: QoS::AtLeastOnce, ..Publish::default() });
         };
-        let frame = split(&packet, MAX_PACKET).ok()??;
-        match decode(Some(Version::V5), Sender::Server, frame.first_byte, frame.body(&packet)) {
-            Ok(Packet::Publish(message)) => Some(*message),
-            _ => None,
+        publish_in(&packet)
+    }
+
+    /// Calls `each` with the retained messages that match a filter, and their times. Returns whether these were all.
+    pub async fn each_retained(
+        &self,
+        broker: BrokerId,
+        filter: &str,
+        mut each: impl FnMut(UnixMillis, Publish),
+    ) -> bool {
+        let mut wanted = RetainedWanted { broker, filter: filter.to_owned(), after: None, most: PAGE_MESSAGES };
+        let mut failures = 0;
+        while failures < PAGE_ATTEMPTS {
+            let asked = ClientsAsked::Traffic(TrafficAsked::Retained(wanted.clone()));
+            let (found, _) = self.context.queries.clients(vec![self.context.node], asked).await;
+            let Some((page, next)) = found.traffic.retained else {
+                failures += 1;
+                sleep(PAGE_PAUSE).await;
+                continue;
+            };
+            for SeenRetained { at, packet } in page {
+                if let Some(message) = publish_in(&packet) {
+                    each(at, message);
+                }
+            }
+            if next.is_none() {
+                return true;
+            }
+            wanted.after = next;
         }
+        false
     }
 
     /// The client that stands for the link at `side`. `None` unless that is an existing broker of this cluster.
@@ -254,7 +287,8 @@ impl Dialer {
         let has_fallen_back = version == Version::V311 && link.server().is_some_and(|it| it.falls_back);
         let usual_qos = if has_fallen_back { QoS::AtLeastOnce } else { QoS::ExactlyOnce };
         Terms {
-            name: format!("{:016x}", name_hash(name)),
+            name: name_in_routes(name),
+            url_names: Vec::new(),
             version,
             is_rookery: own_name.is_some(),
             has_bridge_bit: dialect == Dialect::Bridge311,
@@ -297,6 +331,19 @@ impl Dialer {
             tls.alpn_protocols = vec![server.alpn.clone().into_bytes()];
         }
         upgrade(tcp, &url, tls).await.map_err(text)
+    }
+}
+
+/// The name of the broker that has this ID or URL.
+pub fn name_in_routes(broker: &str) -> String {
+    format!("{:016x}", name_hash(broker))
+}
+
+fn publish_in(packet: &[u8]) -> Option<Publish> {
+    let frame = split(packet, MAX_PACKET).ok()??;
+    match decode(Some(Version::V5), Sender::Server, frame.first_byte, frame.body(packet)) {
+        Ok(Packet::Publish(message)) => Some(*message),
+        _ => None,
     }
 }
 

@@ -4,9 +4,10 @@
 //!
 //! - [`splice`] passes each packet of one session on to the other.
 //! - [`topics`] says which messages go where, and [`subscriptions`] asks the brokers for them.
-//! - [`repeats`] finds the messages that a server sends back or sends twice.
+//! - [`repeats`] finds the messages that a server sends back or sends twice, and [`cover`] keeps it from sending them twice.
 //! - [`trial`] finds the message at which a server closes the connection.
 //! - [`retained`] decides when retained messages are copied, and [`conflicts`] finds the topics that both brokers have written.
+//! - [`own_values`] protects newer retained messages from a copy.
 //! - [`addresses`] chooses among the URLs of a server.
 //! - [`lag`] estimates the age of the backlog.
 //!
@@ -16,11 +17,13 @@
 mod addresses;
 mod carry;
 mod conflicts;
+mod cover;
 mod dead_letters;
 mod dial;
 mod dialect;
 pub mod feature;
 mod lag;
+mod own_values;
 mod repeats;
 mod retained;
 mod runner;

@@ -11,7 +11,7 @@ const MAX_ECHOES: usize = 1 << 16;
 /// After so many seconds of connection, no echo is expected any more: the server may have dropped the message.
 const ECHO_SECONDS: u8 = 60;
 
-fn fingerprint(message: &Publish) -> u64 {
+pub fn fingerprint(message: &Publish) -> u64 {
     mix(name_hash(&message.topic)) ^ payload_hash(&message.payload)
 }
 
@@ -26,12 +26,12 @@ struct Expected {
 }
 
 impl Echoes {
-    pub fn expect(&mut self, message: &Publish) {
-        if self.0.len() < MAX_ECHOES {
+    pub fn expect(&mut self, message: &Publish, copies: u32) {
+        if copies > 0 && self.0.len() < MAX_ECHOES {
             let expected = self.0.entry(fingerprint(message)).or_default();
             // The server may never have got the first attempt. An echo that is expected in vain would swallow a message.
             if !message.dup || expected.count == 0 {
-                expected.count = expected.count.saturating_add(1);
+                expected.count = expected.count.saturating_add(copies);
             }
             expected.seconds_left = ECHO_SECONDS;
         }
@@ -94,11 +94,11 @@ mod tests {
     #[test]
     fn each_message_has_one_echo_for_a_while() {
         let (mut echoes, on) = (Echoes::default(), message("on", 1));
-        echoes.expect(&on);
-        echoes.expect(&on);
-        echoes.expect(&Publish { dup: true, ..on.clone() });
+        echoes.expect(&on, 1);
+        echoes.expect(&on, 1);
+        echoes.expect(&Publish { dup: true, ..on.clone() }, 1);
         assert_eq!([&message("off", 1), &on, &on, &on].map(|it| echoes.take(it)), [false, true, true, false]);
-        echoes.expect(&on);
+        echoes.expect(&on, 1);
         (0..ECHO_SECONDS).for_each(|_| echoes.tick());
         assert!(!echoes.take(&on));
     }

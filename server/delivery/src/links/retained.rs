@@ -3,7 +3,7 @@
 //! The backlog goes first: a copy with QoS 0 would overtake it, and an older message would then replace the copy. Then
 //! the link copies from its own broker, and last from the other one. If both copied at once, they would swap their values.
 //!
-//! If the other broker has lost the link's session, it may have lost its retained messages too. The link then copies from
+//! If the other broker has no session for the link, it may have lost its retained messages too. The link then copies from
 //! there first. The copy from its own broker *restores* the messages that came by the link and are missing there now.
 
 use std::collections::BTreeSet;
@@ -23,10 +23,19 @@ const POSTPONED_SECONDS: u32 = 60;
 const MAX_PRESENT: usize = 1 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Order {
+    OwnFirst,
+    ServerFirst,
+    /// The same with MQTT 3.1.1, whose first SUBSCRIBE brings the retained messages.
+    ServerAtOnce,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
+    /// See [`Order::ServerAtOnce`].
+    Subscribing,
     CatchingUp,
     Copying(Side),
-    Done,
 }
 
 /// What else decides whether the next phase can begin.
@@ -43,7 +52,8 @@ pub struct Load {
 /// The copy of one pair of connections.
 #[derive(Debug)]
 pub struct RetainedCopy {
-    phase: Phase,
+    /// The current one, and those that follow.
+    phases: &'static [Phase],
     /// Seconds since the phase began.
     seconds: u32,
     /// Whether a message of this phase has come since the last tick.
@@ -54,25 +64,36 @@ pub struct RetainedCopy {
 }
 
 impl RetainedCopy {
-    /// `failures`: how many connections have ended during a copy since the last one was finished.
-    pub fn new(is_wanted: bool, restores: bool, failures: u32) -> Self {
-        let phase = if is_wanted { Phase::CatchingUp } else { Phase::Done };
+    /// `order`: `None` if nothing is copied. `failures`: how many connections have ended during a copy since the last one was finished.
+    pub fn new(order: Option<Order>, failures: u32) -> Self {
+        let phases: &[Phase] = match order {
+            None => &[],
+            Some(Order::OwnFirst) => &[Phase::CatchingUp, Phase::Copying(Side::Local), Phase::Copying(Side::Remote)],
+            Some(Order::ServerFirst) => &[Phase::CatchingUp, Phase::Copying(Side::Remote), Phase::Copying(Side::Local)],
+            Some(Order::ServerAtOnce) => &[Phase::Subscribing, Phase::CatchingUp, Phase::Copying(Side::Local)],
+        };
         // The other broker may close the connection at a message that it has published itself.
-        let present = (is_wanted && restores && failures < MAX_FAILURES).then(BTreeSet::new);
-        Self { phase, seconds: 0, is_active: false, is_postponed: is_wanted && failures >= MAX_FAILURES, present }
+        let restores = order.is_some_and(|it| it != Order::OwnFirst) && failures < MAX_FAILURES;
+        let is_postponed = order.is_some() && failures >= MAX_FAILURES;
+        Self { phases, seconds: 0, is_active: false, is_postponed, present: restores.then(BTreeSet::new) }
+    }
+
+    fn phase(&self) -> Option<Phase> {
+        self.phases.first().copied()
     }
 
     pub fn is_done(&self) -> bool {
-        self.phase == Phase::Done
+        self.phases.is_empty()
     }
 
+    /// Whether the link has subscribed for the sake of this copy.
     pub fn is_copying(&self) -> bool {
-        matches!(self.phase, Phase::Copying(_))
+        matches!(self.phase(), Some(Phase::Copying(_)))
     }
 
-    /// Whether a copy that does not restore has yet to ask the other broker.
-    pub fn awaits_remote(&self) -> bool {
-        matches!(self.phase, Phase::CatchingUp | Phase::Copying(Side::Local))
+    /// Whether the other broker is sending its retained messages.
+    pub fn is_receiving(&self) -> bool {
+        matches!(self.phase(), Some(Phase::Subscribing | Phase::Copying(Side::Remote)))
     }
 
     pub fn is_postponed(&self) -> bool {
@@ -81,7 +102,7 @@ impl RetainedCopy {
 
     /// Whether the own broker must also send the messages that came by the link.
     pub fn is_restoring(&self) -> bool {
-        self.phase == Phase::Copying(Side::Local) && self.present.is_some()
+        self.phase() == Some(Phase::Copying(Side::Local)) && self.present.is_some()
     }
 
     /// The other broker has a retained message on this topic, or has deleted it.
@@ -91,6 +112,10 @@ impl RetainedCopy {
         {
             present.insert(name_hash(topic));
         }
+    }
+
+    pub fn is_present(&self, topic: &str) -> bool {
+        self.present.as_ref().is_some_and(|present| present.contains(&name_hash(topic)))
     }
 
     /// Whether the other broker gets back its message on this topic.
@@ -104,10 +129,11 @@ impl RetainedCopy {
     }
 
     pub fn note(&mut self, from: Side, message: &Publish) {
-        self.is_active |= match self.phase {
-            Phase::CatchingUp => message.qos != QoS::AtMostOnce,
-            Phase::Copying(side) => side == from && message.retain,
-            Phase::Done => false,
+        self.is_active |= match self.phase() {
+            Some(Phase::Subscribing) => from == Side::Remote && message.retain,
+            Some(Phase::CatchingUp) => message.qos != QoS::AtMostOnce,
+            Some(Phase::Copying(side)) => side == from && message.retain,
+            None => false,
         };
     }
 
@@ -116,21 +142,19 @@ impl RetainedCopy {
         self.seconds = self.seconds.saturating_add(1);
         self.is_postponed &= self.seconds < POSTPONED_SECONDS;
         let is_quiet = !std::mem::take(&mut self.is_active) && !load.is_sending;
-        let first = if self.present.is_some() { Side::Remote } else { Side::Local };
-        let (next, is_late) = match self.phase {
-            Phase::CatchingUp => (Some(first), self.seconds >= CATCH_UP_SECONDS && !load.lags),
-            Phase::Copying(side) => ((side == first).then_some(side.other()), self.seconds >= COPY_SECONDS),
-            Phase::Done => return None,
+        let may_end = match self.phase()? {
+            Phase::CatchingUp => !self.is_postponed && (is_quiet || self.seconds >= CATCH_UP_SECONDS && !load.lags),
+            Phase::Subscribing | Phase::Copying(_) => is_quiet || self.seconds >= COPY_SECONDS,
         };
-        if load.is_subscribing || self.is_postponed || !(is_quiet || is_late) {
+        if load.is_subscribing || !may_end {
             return None;
         }
-        self.phase = next.map_or(Phase::Done, Phase::Copying);
+        self.phases = &self.phases[1..];
         self.seconds = 0;
         if self.is_done() {
             self.present = None;
         }
-        next
+        if let Some(Phase::Copying(side)) = self.phase() { Some(side) } else { None }
     }
 }
 
@@ -149,7 +173,7 @@ mod tests {
     #[test]
     fn the_backlog_goes_first_then_this_broker_then_the_other() {
         let queued = Publish { qos: QoS::AtLeastOnce, ..Publish::default() };
-        let mut copy = RetainedCopy::new(true, false, 0);
+        let mut copy = RetainedCopy::new(Some(Order::OwnFirst), 0);
         assert_eq!(seconds(&mut copy, &queued, Load { lags: true, ..Load::default() }), None);
         assert_eq!(seconds(&mut copy, &queued, Load::default()), Some((1, Side::Local)));
         let retained = Publish { retain: true, ..Publish::default() };
@@ -160,7 +184,7 @@ mod tests {
 
     #[test]
     fn a_copy_that_keeps_failing_leaves_time_for_other_messages() {
-        let mut copy = RetainedCopy::new(true, true, MAX_FAILURES);
+        let mut copy = RetainedCopy::new(Some(Order::OwnFirst), MAX_FAILURES);
         assert_eq!(seconds(&mut copy, &Publish::default(), Load::default()), Some((POSTPONED_SECONDS, Side::Local)));
     }
 }

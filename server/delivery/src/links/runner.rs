@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, maybe_done};
 use parking_lot::Mutex;
 use rookery_base::backoff::Backoff;
-use rookery_base::clock::Moment;
+use rookery_base::clock::{Moment, UnixMillis};
 use rookery_base::conditions::ENDED;
 use rookery_base::ids::{BrokerId, LinkId};
 use rookery_broker::mqtt::codec::{Packet, Publish, RetainHandling, Version};
@@ -21,11 +22,12 @@ use tokio::time::{sleep, timeout};
 use super::addresses::Addresses;
 use super::carry::{Owner, carry};
 use super::conflicts::spare_window;
+use super::cover::Covers;
 use super::dead_letters::{DeadLetters, MAX_DEAD_LETTERS};
-use super::dial::{Dialer, Opened, WINDOW, text};
+use super::dial::{Dialer, Opened, WINDOW, name_in_routes, text};
 use super::dialect::Dialect;
 use super::lag::Lag;
-use super::splice::{End, History, Letter, Splice};
+use super::splice::{End, History, Letter, Splice, Terms};
 use super::subscriptions::Subscriptions;
 use super::topics::Topics;
 
@@ -43,6 +45,13 @@ const IDLE_TURNS: u64 = 10;
 const SUBSCRIBE_WITHIN: Duration = Duration::from_secs(30);
 /// A backlog whose oldest message has waited longer is not just the messages in flight.
 const USUAL_LAG: Duration = Duration::from_secs(2);
+/// When the other broker answers a ping, it has the messages that are so much older.
+const CARRIED_WITHIN: Duration = Duration::from_secs(5);
+/// How long the link may read the own broker's retained messages before it carries messages.
+const READ_WITHIN: Duration = Duration::from_secs(30);
+/// If the first URL leads to the same broker, that broker ends the current connection first. The link waits so long for
+/// the CONNACK of the new one.
+const TAKEOVER_WITHIN: Duration = Duration::from_secs(1);
 /// No further retained message is read for a batch of repairs that has so many bytes.
 const REPAIR_BYTES: usize = 256 << 10;
 /// Most characters of an error. Its text may come from any server.
@@ -73,6 +82,11 @@ pub async fn run(dialer: Arc<Dialer>, running: Arc<Running>, mut link: Arc<Link>
         if has_moved {
             // The new destination may have a session from an earlier time.
             history.is_stale = [true; 2];
+        }
+        let incoming = |link: &Link| Vec::from_iter(link.rules().filter_map(|it| it.source_filter(Side::Remote)));
+        history.has_new_filters |= incoming(&before) != incoming(&link);
+        if has_moved || !before.rules().eq(link.rules()) || before.options != link.options {
+            history.carried_until = UnixMillis::default();
         }
         let serve = async {
             if !runs {
@@ -121,6 +135,8 @@ struct Attempts<'a> {
     history: &'a mut History,
     addresses: Addresses<'a>,
     dialect: Option<Dialect>,
+    /// A connection to the first URL, to which the link returns.
+    returned: Option<Opened>,
     renew_at: Moment,
 }
 
@@ -159,7 +175,7 @@ impl Runner<'_> {
         history.forget_rejections();
         let pauses = PAUSES.with_jitter(self.link.id.0 as u64);
         let addresses = Addresses::new(self.link, history.is_new);
-        let mut attempts = Attempts { history, addresses, dialect: None, renew_at: self.now() };
+        let mut attempts = Attempts { history, addresses, dialect: None, returned: None, renew_at: self.now() };
         loop {
             let Err(end) = self.attempt(&mut attempts).await;
             if matches!(end, End::Outage(..) | End::Suspicious(Side::Local, _)) {
@@ -205,7 +221,14 @@ impl Runner<'_> {
             attempts.history.is_new = false;
         }
         // Each broker may send as many unfinished messages as the other one takes.
-        let mut remote = self.resume(Side::Remote, self.dialer.window(self.link, Side::Local), attempts).await?;
+        let mut remote = match attempts.returned.take() {
+            Some(opened) => opened,
+            None => self.resume(Side::Remote, self.dialer.window(self.link, Side::Local), attempts).await?,
+        };
+        if let Some(server) = self.link.server() {
+            let urls = std::iter::once(&server.url).chain(&server.further_urls);
+            remote.terms.url_names = urls.map(|url| name_in_routes(url)).collect();
+        }
         if self.topics.is_two_way {
             remote.terms.spare_window = spare_window(remote.window);
         }
@@ -223,12 +246,71 @@ impl Runner<'_> {
         });
         if attempts.addresses.on_connected() {
             attempts.history.is_stale = [true; 2];
+            attempts.history.carried_until = UnixMillis::default();
         }
+        self.read_retained([&local.terms, &remote.terms], attempts.history).await;
         let further_url = attempts.addresses.warning();
-        let (ends, history) = ([local, remote], &mut *attempts.history);
-        let connected =
-            Connected { runner: self, began: self.now(), before: history.counts, short_session, further_url };
-        Err(carry(&self.topics, ends, history, &connected).await)
+        let before = attempts.history.counts;
+        let connected = Connected { runner: self, began: self.now(), before, short_session, further_url };
+        Err(self.serve([local, remote], &connected, attempts).await)
+    }
+
+    /// Carries messages until a connection ends, or the first URL works again.
+    async fn serve(&self, ends: [Opened; 2], connected: &Connected<'_>, attempts: &mut Attempts<'_>) -> End {
+        let pause = attempts.addresses.return_pause();
+        let mut first = pin!(maybe_done(self.connect_to_first(pause, attempts.dialect)));
+        let end = carry(&self.topics, ends, attempts.history, connected, first.as_mut()).await;
+        let lasted = self.now().since(connected.began);
+        if lasted >= STEADY {
+            attempts.addresses.on_steady();
+        }
+        if pause.is_some_and(|pause| lasted >= pause) && end != End::Restart {
+            let _ = timeout(TAKEOVER_WITHIN, first.as_mut()).await;
+        }
+        let Some((opened, dialect)) = first.as_mut().take_output() else { return end };
+        tracing::info!(broker = %self.link.broker, link = %self.link.name, "a bridge returns to its first URL");
+        if !opened.terms.had_session {
+            attempts.history.on_new_session(Side::Remote);
+        }
+        attempts.history.trial.on_outage();
+        attempts.addresses.on_return();
+        attempts.dialect = dialect;
+        attempts.returned = Some(opened);
+        End::Restart
+    }
+
+    /// Tries the first URL after each `pause`. Only a CONNECT shows that a server works: a proxy accepts any socket.
+    async fn connect_to_first(
+        &self,
+        pause: Option<Duration>,
+        mut dialect: Option<Dialect>,
+    ) -> (Opened, Option<Dialect>) {
+        let Some(pause) = pause else { return std::future::pending().await };
+        loop {
+            sleep(pause).await;
+            let window = self.dialer.window(self.link, Side::Local);
+            if let Ok(opened) = self.dialer.resume(self.link, Side::Remote, window, &mut dialect).await {
+                return (opened, dialect);
+            }
+        }
+    }
+
+    /// Tells `history` the retained messages of the own broker, if it needs them.
+    async fn read_retained(&self, terms: [&Terms; 2], history: &mut History) {
+        let read = async {
+            for filter in history.filters_to_read(&self.topics, terms[Side::Remote as usize]) {
+                let each = |at, message| history.on_retained(&self.topics, terms, at, message);
+                if !self.dialer.each_retained(self.link.broker, filter, each).await {
+                    return false;
+                }
+            }
+            true
+        };
+        if timeout(READ_WITHIN, read).await != Ok(true) {
+            let error =
+                self.note_error("this broker's retained messages were not all read; older ones may replace them");
+            tracing::warn!(broker = %self.link.broker, link = %self.link.name, error, "a bridge connects without reading all retained messages");
+        }
     }
 
     async fn resume(&self, side: Side, window: u16, attempts: &mut Attempts<'_>) -> Result<Opened, End> {
@@ -249,12 +331,12 @@ impl Runner<'_> {
     /// From now on, messages wait at `side` whether or not the other broker can be reached.
     async fn subscribe(&self, side: Side, attempts: &mut Attempts<'_>) -> Result<(), End> {
         let Opened { mut connection, terms, .. } = self.resume(side, 1, attempts).await?;
-        let mut subscriptions = Subscriptions::new(&self.topics, side, &terms);
+        let mut subscriptions = Subscriptions::new(&self.topics, side, &terms, &Covers::default());
         let subscribed = async {
             subscriptions.request(RetainHandling::Never).iter().try_for_each(|it| connection.send(it)).map_err(text)?;
             while !subscriptions.are_settled() {
                 if let Packet::Suback(answer) = connection.next().await.map_err(text)? {
-                    subscriptions.on_answer(&answer)?;
+                    subscriptions.on_answer(&answer, &mut Covers::default())?;
                 }
             }
             Ok(())
@@ -349,6 +431,11 @@ impl Owner for Connected<'_> {
         let (broker, link) = (runner.link.broker, &runner.link.name);
         if let Some(error) = splice.history.refusal.take().map(|error| runner.note_error(&error)) {
             tracing::warn!(%broker, %link, error, "a bridge cannot deliver a message");
+        }
+        // With a clean session, nothing shows that the server has gone back to older retained messages.
+        if std::mem::take(&mut splice.history.is_in_step) && !runner.link.options.clean_session.is_at(Side::Remote) {
+            let now = runner.dialer.context.clock.wall();
+            splice.history.carried_until = UnixMillis(now.0.saturating_sub(CARRIED_WITHIN.as_millis() as u64));
         }
         let Status { progress, dequeued } = &mut *runner.status.lock();
         (progress.qos, progress.messages) = (splice.qos().map(|qos| qos as u8), splice.history.counts);

@@ -3,6 +3,7 @@
 //! The broker that sends a message thus gets its acknowledgements from the broker that receives it. Both keep their part of
 //! each handshake, so a link that begins again, at any node, needs no memory of it.
 
+mod copies;
 mod messages;
 mod own;
 #[cfg(test)]
@@ -11,6 +12,7 @@ pub mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::BytesMut;
+use rookery_base::clock::UnixMillis;
 use rookery_broker::mqtt::codec::{
     Ack, Packet, PacketId, QoS, ReasonCode, RetainHandling, Sender, Version, decode, encode,
 };
@@ -18,11 +20,14 @@ use rookery_metadata::Side;
 use rookery_query::status::LinkCounts;
 use rookery_shard::worker_api::cut;
 
+use self::copies::{Knowledge, copies};
 pub use self::messages::{Letter, Receipt};
 use self::messages::{Raw, Sent};
-use super::conflicts::{Conflicts, Delays};
+use super::conflicts::Conflicts;
+use super::cover::Covers;
+use super::own_values::OwnValues;
 use super::repeats::{Echoes, Overlaps};
-use super::retained::{Load, RetainedCopy};
+use super::retained::{Order, RetainedCopy};
 use super::subscriptions::Subscriptions;
 use super::topics::Topics;
 use super::trial::{Shape, Trial};
@@ -43,6 +48,8 @@ pub type Outputs<'a> = [&'a mut BytesMut; 2];
 pub struct Terms {
     /// Identifies it in the messages that have left it.
     pub name: String,
+    /// The names that it has at each of the link's URLs, unless it has an ID.
+    pub url_names: Vec<String>,
     pub version: Version,
     /// Whether it knows links. It then names the messages that it rejects, and sends each message once.
     pub is_rookery: bool,
@@ -87,6 +94,8 @@ pub struct History {
     pub is_stale: [bool; 2],
     /// Whether the link is so new that a session at its server can only be that of an earlier link.
     pub is_new: bool,
+    /// Whether the session at the other broker is known to lack subscriptions.
+    pub has_new_filters: bool,
     /// Why the last message was rejected.
     pub refusal: Option<String>,
     pub trial: Trial,
@@ -96,15 +105,23 @@ pub struct History {
     is_fresh: [bool; 2],
     /// Whether the other broker has lost the link's session since the last copy of retained messages.
     has_lost_session: bool,
+    /// The other broker has got the retained messages that were published here before this time. 0 if that is unknown.
+    pub carried_until: UnixMillis,
+    /// Set when the other broker is known to have all but the latest messages. The caller then moves `carried_until`.
+    pub is_in_step: bool,
+    /// For the next pair of connections.
+    own_values: OwnValues,
+    knowledge: Knowledge,
     echoes: Echoes,
     conflicts: Conflicts,
+    covers: Covers,
     /// See [`RetainedCopy::new`].
     copy_failures: u32,
 }
 
 impl History {
     pub fn new(is_new: bool) -> Self {
-        Self { is_new, ..Self::default() }
+        Self { is_new, knowledge: if is_new { Knowledge::Complete } else { Knowledge::Nothing }, ..Self::default() }
     }
 
     /// The broker at `side` had no session for the link.
@@ -119,6 +136,7 @@ impl History {
         self.trial = Trial::default();
         self.rejected = <_>::default();
         self.copy_failures = 0;
+        self.covers = Covers::default();
     }
 }
 
@@ -149,6 +167,9 @@ pub struct Splice<'a> {
     /// Whether both brokers have answered the first subscriptions.
     is_subscribed: bool,
     copy: RetainedCopy,
+    has_copied: bool,
+    /// Set until a server that is asked first has sent its retained messages.
+    own_values: Option<OwnValues>,
     /// The retained messages that a server of MQTT 3.1.1 sends back when the link copies from there.
     copied: Echoes,
     overlaps: Overlaps,
@@ -198,15 +219,24 @@ impl<'a> Splice<'a> {
         } else {
             history.conflicts = Conflicts::default();
         }
-        // With the bridge bit, the link cannot tell a server's stored messages from new ones.
-        let copies = topics.copies_retained || terms[Side::Remote as usize].has_bridge_bit;
-        let restores = history.has_lost_session && topics.is_two_way && !topics.copies_own_first;
+        history.covers.begin_connection();
+        let server = &terms[Side::Remote as usize];
+        let copies = copies(topics, server);
+        let order = history.order(topics, server);
+        let mut own_values = std::mem::take(&mut history.own_values);
+        own_values.is_asked = order == Order::ServerAtOnce;
+        if history.knowledge != Knowledge::Complete {
+            history.knowledge = if copies && topics.is_two_way { Knowledge::Recalled } else { Knowledge::Complete };
+        }
         let mut it = Self {
             topics,
             flows: Default::default(),
-            subscriptions: Side::BOTH.map(|side| Subscriptions::new(topics, side, &terms[side as usize])),
+            subscriptions: Side::BOTH
+                .map(|side| Subscriptions::new(topics, side, &terms[side as usize], &history.covers)),
             is_subscribed: false,
-            copy: RetainedCopy::new(copies && !history.trial.is_running(), restores, history.copy_failures),
+            copy: RetainedCopy::new((copies && !history.trial.is_running()).then_some(order), history.copy_failures),
+            has_copied: false,
+            own_values: history.asks_server_first(topics, server).then_some(own_values),
             copied: Echoes::default(),
             overlaps: Overlaps::default(),
             repairs: BTreeMap::new(),
@@ -227,7 +257,9 @@ impl<'a> Splice<'a> {
                     it.write(side, &Packet::Pubrel(ack(id)), out);
                 }
             }
-            if !(copies && it.subscribes_to_copy(side)) {
+            // In both directions, the server's stored messages must wait for the own ones.
+            let is_urgent = it.history.has_new_filters && !topics.is_two_way;
+            if is_urgent || !(copies && it.subscribes_to_copy(side)) {
                 it.subscribe(side, RetainHandling::Never, out);
             }
             if let Some(state) = it.state(side) {
@@ -237,12 +269,6 @@ impl<'a> Splice<'a> {
         it.probe(out);
         it.is_subscribed = it.are_settled();
         it
-    }
-
-    /// With MQTT 3.1.1, each SUBSCRIBE brings the retained messages. A session has its subscriptions until they are due.
-    fn subscribes_to_copy(&self, side: Side) -> bool {
-        let terms = &self.terms[side as usize];
-        terms.version == Version::V311 && terms.had_session
     }
 
     fn subscribe(&mut self, side: Side, retained: RetainHandling, out: &mut Outputs<'_>) {
@@ -257,14 +283,17 @@ impl<'a> Splice<'a> {
 
     /// The highest QoS with which messages travel. `None` until the subscriptions are granted.
     pub fn qos(&self) -> Option<QoS> {
-        self.is_subscribed.then(|| self.subscriptions.iter().fold(self.topics.qos, |qos, it| qos.min(it.allowed)))
+        let lacks_filters = self.history.has_new_filters && self.topics.reads(Side::Remote);
+        (self.is_subscribed && !lacks_filters)
+            .then(|| self.subscriptions.iter().fold(self.topics.qos, |qos, it| qos.min(it.allowed)))
     }
 
     /// What keeps the link from doing all that its owner has asked for.
     pub fn warnings(&self) -> impl Iterator<Item = &str> {
         let trial = "the other broker keeps failing at one message; the bridge tries whether it accepts others";
         let own = [self.history.trial.is_running().then_some(trial), self.copy.is_postponed().then_some(POSTPONED)];
-        self.refused.iter().map(String::as_str).chain(own.into_iter().flatten())
+        let wider = &self.subscriptions[Side::Remote as usize].warnings;
+        self.refused.iter().chain(wider).map(String::as_str).chain(own.into_iter().flatten())
     }
 
     fn takes_qos_2(&self, side: Side) -> bool {
@@ -299,46 +328,24 @@ impl<'a> Splice<'a> {
         if !self.copy.is_done() {
             self.tick_copy(lags, out);
         }
+        self.history.is_in_step |= has_pong && self.has_copied && !lags;
+        if self.history.covers.is_watching() {
+            self.history.covers.tick();
+        }
+        let server = &self.terms[Side::Remote as usize];
+        if self.subscriptions[Side::Remote as usize].lacks_covers && self.history.covers.are_needed(server) {
+            self.history.has_new_filters = true;
+            return Err(End::Restart);
+        }
         Ok(())
-    }
-
-    fn tick_conflicts(&mut self, lags: bool) {
-        let mut is_stalled = self.history.trial.is_running();
-        for flow in &mut self.flows {
-            let counted = std::mem::replace(&mut flow.count_at_tick, flow.count);
-            is_stalled |= flow.sent.values().any(|it| it.number <= counted);
-        }
-        let dequeued = self.history.dequeued[Side::Remote as usize];
-        let is_receiving = std::mem::replace(&mut self.dequeued_at_tick, dequeued) != dequeued;
-        self.history.conflicts.tick(Delays { is_stalled, lags, is_receiving });
-    }
-
-    fn tick_copy(&mut self, lags: bool, out: &mut Outputs<'_>) {
-        // A copy before the repairs would decide the conflicts otherwise.
-        let is_sending = self.flows.iter().any(|flow| !flow.sent.is_empty()) || self.history.conflicts.are_open();
-        let asked = self.copy.tick(Load { is_subscribing: !self.are_settled(), is_sending, lags });
-        let no_local = !self.copy.is_restoring();
-        let had_no_local = std::mem::replace(&mut self.subscriptions[Side::Local as usize].no_local, no_local);
-        if no_local && !had_no_local {
-            self.subscribe(Side::Local, RetainHandling::Never, out);
-        }
-        if let Some(side) = asked
-            && (self.terms[side as usize].version == Version::V5
-                || self.subscribes_to_copy(side)
-                || self.topics.copies_own_first)
-        {
-            self.subscribe(side, RetainHandling::Always, out);
-        }
-        if self.copy.is_done() {
-            self.copied = Echoes::default();
-            self.history.copy_failures = 0;
-            self.history.has_lost_session = false;
-        }
     }
 
     /// The connections have ended.
     pub fn end(&mut self, end: &End) {
         let End::Suspicious(side, why) = end else { return };
+        for filter in self.subscriptions[*side as usize].unanswered_covers() {
+            self.history.covers.on_failure(filter);
+        }
         self.history.copy_failures += u32::from(self.copy.is_copying());
         let sent = &self.flows[side.other() as usize].sent;
         let oldest = sent.iter().min_by_key(|(_, it)| it.number).map(|(id, it)| (*id, it.shape));
@@ -405,10 +412,16 @@ impl<'a> Splice<'a> {
             Packet::Pubrel(Ack { packet_id, .. }) => self.write(from, &Packet::Pubcomp(ack(packet_id)), out),
             Packet::Pubcomp(Ack { packet_id, .. }) => self.on_completed(from.other(), packet_id, out),
             Packet::Suback(answer) => {
-                let warning = self.subscriptions[from as usize].on_answer(&answer);
+                let warning = self.subscriptions[from as usize].on_answer(&answer, &mut self.history.covers);
                 let warning = warning.map_err(|why| End::Outage(from, why))?.map(|it| format!("{}: {it}", from.name()));
                 self.refused.extend(warning.filter(|it| !self.refused.contains(it)));
+                for packet in self.subscriptions[from as usize].follow_up() {
+                    self.write(from, &packet, out);
+                }
                 self.is_subscribed |= self.are_settled();
+                if from == Side::Remote && self.subscriptions[from as usize].are_settled() {
+                    self.history.has_new_filters = false;
+                }
             }
             Packet::Unsuback(_) => {}
             Packet::Pingresp => self.has_pong |= from == Side::Remote,

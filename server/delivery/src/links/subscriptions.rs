@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use rookery_base::topics::{ParsedFilter, covers, overlap};
+use rookery_base::topics::{ParsedFilter, covers, matches, overlap};
 use rookery_broker::mqtt::codec::{
     Packet, PacketId, QoS, ReasonCode, RetainHandling, Suback, Subscribe, SubscribeFilter, Unsubscribe, Version,
 };
 use rookery_metadata::Side;
 
+use super::cover::{self, Covers};
 use super::splice::Terms;
 use super::topics::Topics;
 
@@ -23,6 +24,8 @@ struct Wanted {
     qos: QoS,
     /// Set if the server may send a message once more for another filter.
     id: Option<u32>,
+    /// The filters that this one replaces, if it is a wider one. See [`cover`].
+    parts: Vec<Wanted>,
 }
 
 #[derive(Debug)]
@@ -32,6 +35,9 @@ pub struct Subscriptions {
     obsolete: Vec<String>,
     /// The index in `wanted` for each SUBSCRIBE that has no answer yet.
     pending: BTreeMap<PacketId, usize>,
+    /// The wider filters that the broker has refused since the last request.
+    refused_covers: Vec<String>,
+    retain_handling: RetainHandling,
     version: Version,
     /// Whether the link has other work if one subscription is forbidden.
     tolerates_refusal: bool,
@@ -39,17 +45,21 @@ pub struct Subscriptions {
     pub allowed: QoS,
     /// The option No Local of the next request.
     pub no_local: bool,
+    /// Whether filters overlap in part, and the server is trusted to send one copy all the same.
+    pub lacks_covers: bool,
+    /// One for each wider filter.
+    pub warnings: Vec<String>,
 }
 
 impl Subscriptions {
-    pub fn new(topics: &Topics, side: Side, terms: &Terms) -> Self {
+    pub fn new(topics: &Topics, side: Side, terms: &Terms, covers: &Covers) -> Self {
         let sources = topics.sources(side);
         let mut wanted: Vec<Wanted> = Vec::new();
         for source in sources {
             // Other servers may send a copy for each filter. Only the first copy passes, so all need the same QoS.
             let rivals = sources.iter().filter(|other| !terms.is_rookery && overlap(&other.filter, &source.filter));
             let qos = rivals.fold(source.qos, |qos, other| qos.max(other.qos)).min(terms.max_qos);
-            let new = Wanted { filter: source.filter.clone(), qos, id: None };
+            let new = Wanted { filter: source.filter.clone(), qos, id: None, parts: Vec::new() };
             if !wanted.iter().any(|old| old.replaces(&new)) {
                 wanted.retain(|old| !new.replaces(old));
                 wanted.push(new);
@@ -62,50 +72,115 @@ impl Subscriptions {
             }
         }
         let known = topics.former[side as usize].iter().chain(sources.iter().map(|it| &it.filter));
-        let obsolete = known.filter(|filter| wanted.iter().all(|it| it.filter != **filter)).cloned().collect();
+        let mut obsolete = Vec::from_iter(known.cloned());
+        let mut lacks_covers = false;
+        let mut warnings = Vec::new();
+        if cover::may_be_needed(terms) {
+            // Without former rules, the session can only have the wider filters of these.
+            let widened = widened(&wanted);
+            if topics.former[side as usize].is_empty() {
+                obsolete.extend(widened.iter().filter(|it| it.is_cover()).map(|it| it.filter.clone()));
+            } else {
+                obsolete.extend(cover::possible(obsolete.clone()));
+            }
+            if covers.are_needed(terms) {
+                let is_refused = |it: &Wanted| it.is_cover() && covers.is_refused(&it.filter);
+                warnings.extend(widened.iter().filter(|it| it.is_cover()).map(|it| it.warning(is_refused(it))));
+                wanted = widened.into_iter().flat_map(|it| if is_refused(&it) { it.parts } else { vec![it] }).collect();
+            } else {
+                lacks_covers = widened.len() < wanted.len();
+            }
+        }
         Self {
-            tolerates_refusal: wanted.len() > 1,
+            tolerates_refusal: wanted.len() > 1 || wanted.iter().any(Wanted::is_cover),
             wanted,
             obsolete,
             pending: BTreeMap::new(),
+            refused_covers: Vec::new(),
+            retain_handling: RetainHandling::Never,
             version: terms.version,
             allowed: terms.max_qos,
             no_local: true,
+            lacks_covers,
+            warnings,
         }
     }
 
     /// The packets that subscribe, or subscribe again. Only while [`Subscriptions::are_settled`].
     pub fn request(&mut self, retain_handling: RetainHandling) -> Vec<Packet> {
+        self.retain_handling = retain_handling;
+        self.request_from(0)
+    }
+
+    /// The packets that are due after an answer.
+    pub fn follow_up(&mut self) -> Vec<Packet> {
+        if !self.are_settled() {
+            return Vec::new();
+        }
+        let filters = std::mem::take(&mut self.refused_covers);
+        let refused = Vec::from_iter(self.wanted.extract_if(.., |it| filters.contains(&it.filter)));
+        let first = self.wanted.len();
+        for wider in refused {
+            self.warnings.retain(|it| *it != wider.warning(false));
+            self.warnings.push(wider.warning(true));
+            self.wanted.extend(wider.parts);
+        }
+        self.request_from(first)
+    }
+
+    fn request_from(&mut self, first: usize) -> Vec<Packet> {
         let ids = |first| (1..=first).rev().filter_map(PacketId::new);
+        let Self { no_local, retain_handling, .. } = *self;
         let mut packets = Vec::new();
-        for ((at, wanted), packet_id) in self.wanted.iter().enumerate().zip(ids(FIRST_SUBSCRIBE)) {
+        for ((at, wanted), packet_id) in self.wanted.iter().enumerate().skip(first).zip(ids(FIRST_SUBSCRIBE)) {
             let plain = SubscribeFilter::new(&wanted.filter, wanted.qos);
-            let filters =
-                vec![SubscribeFilter { no_local: self.no_local, retain_as_published: true, retain_handling, ..plain }];
+            let filters = vec![SubscribeFilter { no_local, retain_as_published: true, retain_handling, ..plain }];
             let subscribe = Subscribe { packet_id, filters, subscription_id: wanted.id, user_properties: Vec::new() };
             packets.push(Packet::Subscribe(subscribe));
             self.pending.insert(packet_id, at);
         }
+        // If a wider filter is refused, the session keeps its parts.
+        if self.unanswered_covers().next().is_some() {
+            return packets;
+        }
         // Last, so that a topic which an old and a new filter match is never without a subscription.
-        for (filters, packet_id) in
-            std::mem::take(&mut self.obsolete).chunks(FILTERS_IN_PACKET).zip(ids(FIRST_UNSUBSCRIBE))
-        {
+        let mut obsolete = std::mem::take(&mut self.obsolete);
+        obsolete.retain(|filter| self.wanted.iter().all(|it| it.filter != *filter));
+        for (filters, packet_id) in obsolete.chunks(FILTERS_IN_PACKET).zip(ids(FIRST_UNSUBSCRIBE)) {
             let unsubscribe = Unsubscribe { packet_id, filters: filters.to_vec(), user_properties: Vec::new() };
             packets.push(Packet::Unsubscribe(unsubscribe));
         }
         packets
     }
 
+    /// The wider filters whose SUBSCRIBE has no answer yet.
+    pub fn unanswered_covers(&self) -> impl Iterator<Item = &str> {
+        self.pending.values().map(|at| &self.wanted[*at]).filter(|it| it.is_cover()).map(|it| &*it.filter)
+    }
+
+    /// How many subscriptions match the topic.
+    pub fn matching(&self, topic: &str) -> usize {
+        self.wanted.iter().filter(|it| matches(&it.filter, topic)).count()
+    }
+
+    /// Whether a wider filter matches the topic.
+    pub fn is_covered(&self, topic: &str) -> bool {
+        self.wanted.iter().any(|it| it.is_cover() && matches(&it.filter, topic))
+    }
+
     /// Returns a warning if the link goes on without this subscription.
     ///
     /// # Errors
     /// The broker refuses it, and the link must try again.
-    pub fn on_answer(&mut self, answer: &Suback) -> Result<Option<String>, String> {
+    pub fn on_answer(&mut self, answer: &Suback, covers: &mut Covers) -> Result<Option<String>, String> {
         let Some(wanted) = self.pending.remove(&answer.packet_id).map(|at| &self.wanted[at]) else { return Ok(None) };
         let reason = answer.reasons.first().copied().unwrap_or(ReasonCode::UNSPECIFIED_ERROR);
         if let Some(granted) = QoS::from_u8(reason.value()) {
             if granted < wanted.qos {
                 self.allowed = self.allowed.min(granted);
+            }
+            if wanted.is_cover() {
+                covers.on_answer(&wanted.filter, true);
             }
             return Ok(None);
         }
@@ -116,6 +191,11 @@ impl Subscriptions {
                     | ReasonCode::TOPIC_FILTER_INVALID
                     | ReasonCode::WILDCARD_SUBSCRIPTIONS_NOT_SUPPORTED
             );
+        if is_final && wanted.is_cover() {
+            covers.on_answer(&wanted.filter, false);
+            self.refused_covers.push(wanted.filter.clone());
+            return Ok(None);
+        }
         let what = format!("it refused the subscription to {:?}: {reason}", wanted.filter);
         if is_final && self.tolerates_refusal { Ok(Some(what)) } else { Err(what) }
     }
@@ -126,7 +206,38 @@ impl Subscriptions {
     }
 }
 
+/// Replaces each group of overlapping filters by a wider one.
+fn widened(wanted: &[Wanted]) -> Vec<Wanted> {
+    let mut disjoint: Vec<Wanted> = Vec::new();
+    for mut new in wanted.iter().cloned() {
+        while let Some(at) = disjoint.iter().position(|old| overlap(&old.filter, &new.filter)) {
+            let old = disjoint.remove(at);
+            let filter = cover::join(&old.filter, &new.filter);
+            let qos = old.qos.max(new.qos);
+            let parts = [old, new].into_iter().flat_map(|it| if it.is_cover() { it.parts } else { vec![it] });
+            new = Wanted { filter, qos, id: None, parts: parts.collect() };
+        }
+        disjoint.push(new);
+    }
+    disjoint
+}
+
 impl Wanted {
+    fn is_cover(&self) -> bool {
+        !self.parts.is_empty()
+    }
+
+    fn warning(&self, is_refused: bool) -> String {
+        let filter = &self.filter;
+        if is_refused {
+            format!(
+                "the other broker refuses {filter:?}, so a message that several rules within it match may arrive twice"
+            )
+        } else {
+            format!("incoming rules overlap, so the bridge subscribes to {filter:?} and discards what no rule matches")
+        }
+    }
+
     fn replaces(&self, other: &Self) -> bool {
         self.qos >= other.qos && covers(&self.filter, &ParsedFilter { share: None, filter: &other.filter })
     }
@@ -139,6 +250,14 @@ mod tests {
     use crate::links::topics::tests::topics;
 
     fn requests(topics: &Topics, terms: &Terms) -> Vec<String> {
+        shown(Subscriptions::new(topics, Side::Remote, terms, &Covers::default()).request(RetainHandling::Never))
+    }
+
+    fn suback(reason: ReasonCode) -> Suback {
+        Suback { packet_id: PacketId::MAX, reasons: vec![reason], properties: <_>::default() }
+    }
+
+    fn shown(packets: Vec<Packet>) -> Vec<String> {
         let shown = |packet| match packet {
             Packet::Subscribe(it) => {
                 format!("{} {} {:?}", it.filters[0].filter, it.filters[0].qos as u8, it.subscription_id)
@@ -146,7 +265,7 @@ mod tests {
             Packet::Unsubscribe(it) => format!("not {}", it.filters.join(" ")),
             other => panic!("{other:?}"),
         };
-        Subscriptions::new(topics, Side::Remote, terms).request(RetainHandling::Never).into_iter().map(shown).collect()
+        packets.into_iter().map(shown).collect()
     }
 
     #[test]
@@ -161,11 +280,39 @@ mod tests {
     }
 
     #[test]
+    fn without_identifiers_overlapping_filters_become_one_unless_that_is_refused() {
+        let topics = topics(&["a/+/c in 1", "a/b/+ in 0", "a/d/e in 0"]);
+        let server = Terms { has_subscription_ids: false, ..terms("b") };
+        let parts = ["a/+/c 1 None", "a/b/+ 1 None", "a/d/e 0 None", "not a/+/+"];
+        for (reason, then, next_time) in [
+            (ReasonCode::GRANTED_QOS_1, &["not a/+/c a/b/+ a/d/e"][..], &["a/+/+ 1 None"][..]),
+            (ReasonCode::NOT_AUTHORIZED, &parts[..], &parts[..]),
+        ] {
+            let mut covers = Covers::default();
+            let mut all = Subscriptions::new(&topics, Side::Remote, &server, &covers);
+            assert_eq!(shown(all.request(RetainHandling::Never)), ["a/+/+ 1 None"]);
+            assert_eq!(all.on_answer(&suback(reason), &mut covers), Ok(None));
+            assert_eq!(shown(all.follow_up()), then);
+            let mut next = Subscriptions::new(&topics, Side::Remote, &server, &covers);
+            assert_eq!(shown(next.request(RetainHandling::Never)), next_time);
+            assert_eq!(next.warnings, all.warnings);
+        }
+    }
+
+    #[test]
+    fn the_wider_filter_of_former_rules_is_removed() {
+        let mut topics = topics(&["a/+/c in 1"]);
+        topics.former[1].push("a/b/+".into());
+        let server = Terms { has_subscription_ids: false, ..terms("b") };
+        assert_eq!(requests(&topics, &server), ["a/+/c 1 None", "not a/b/+ a/+/+"]);
+    }
+
+    #[test]
     fn one_forbidden_filter_does_not_stop_the_others() {
         let answered = |rules: &[&str], reason| {
-            let mut all = Subscriptions::new(&topics(rules), Side::Remote, &terms("b"));
+            let mut all = Subscriptions::new(&topics(rules), Side::Remote, &terms("b"), &Covers::default());
             all.request(RetainHandling::Never);
-            all.on_answer(&Suback { packet_id: PacketId::MAX, reasons: vec![reason], properties: <_>::default() })
+            all.on_answer(&suback(reason), &mut Covers::default())
         };
         assert!(matches!(answered(&["a in 1", "b in 1"], ReasonCode::NOT_AUTHORIZED), Ok(Some(_))));
         assert!(answered(&["a in 1", "b in 1"], ReasonCode::QUOTA_EXCEEDED).is_err());

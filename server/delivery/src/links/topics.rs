@@ -26,9 +26,6 @@ pub struct Topics {
     /// Whether the link may send a message to the other broker on a topic that it also receives from there.
     pub is_two_way: bool,
     pub copies_retained: bool,
-    /// Whether the link is two-way, copies, and has a clean session at the other broker. A missing session then does
-    /// not mean that this broker's retained messages are older, so they are copied first.
-    pub copies_own_first: bool,
 }
 
 impl Topics {
@@ -36,9 +33,6 @@ impl Topics {
         let former = |side| link.former_filters.iter().filter(move |(at, _)| *at == side).map(|(_, it)| it.clone());
         let topics = Self::of_rules(&Vec::from_iter(link.rules().cloned()));
         Self {
-            copies_own_first: topics.is_two_way
-                && link.options.copies_retained
-                && link.options.clean_session.is_at(Side::Remote),
             former: Side::BOTH.map(|side| former(side).collect()),
             state: Side::BOTH.map(|side| link.state_topic(side)),
             copies_retained: link.options.copies_retained,
@@ -52,9 +46,16 @@ impl Topics {
             Some(Source { filter: rule.source_filter(side)?, qos: qos(rule), rule: rule.clone() })
         };
         let sources = Side::BOTH.map(|side| Vec::from_iter(rules.iter().filter_map(|rule| source(side, rule))));
-        let mut sent = rules.iter().filter_map(|rule| rule.destination_filter(Side::Remote));
-        let is_two_way = sent.any(|sent| sources[Side::Remote as usize].iter().any(|it| overlap(&sent, &it.filter)));
-        Self { sources, qos: rules.iter().map(qos).max().unwrap_or_default(), is_two_way, ..Self::default() }
+        let topics = Self { sources, qos: rules.iter().map(qos).max().unwrap_or_default(), ..Self::default() };
+        let is_two_way = topics.two_way_filters().next().is_some();
+        Self { is_two_way, ..topics }
+    }
+
+    /// The filters of the own broker whose messages the link may get back from the other one.
+    pub fn two_way_filters(&self) -> impl Iterator<Item = &str> {
+        let is_read = |sent: String| self.sources(Side::Remote).iter().any(|it| overlap(&sent, &it.filter));
+        let outgoing = self.sources(Side::Local).iter();
+        outgoing.filter(move |it| it.rule.destination_filter(Side::Remote).is_some_and(is_read)).map(|it| &*it.filter)
     }
 
     /// The rules that carry messages from `side`, in their order.
@@ -77,6 +78,11 @@ impl Topics {
         let mut matching = self.sources(from).iter().filter(|it| matches(&it.filter, topic));
         let first = matching.next()?;
         Some((first.rule.rename(from, topic)?, matching.fold(first.qos, |qos, it| qos.max(it.qos))))
+    }
+
+    /// What a topic of `from` is called at the other side.
+    pub fn name_there(&self, from: Side, topic: &str) -> Option<String> {
+        self.rename(from, topic).map(|(name, _)| name)
     }
 
     /// What a topic of the own broker is called at the other one, if its messages go both ways.

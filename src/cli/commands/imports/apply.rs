@@ -116,7 +116,15 @@ fn make_links(api: &Api, of: &Of, links: &[CreateLinkRequest]) -> Result<(), Fai
         }
         let Of { broker, namespace } = of.clone();
         let message = CreateLinkRequest { namespace, broker, request_id: request_id(), ..link.clone() };
-        let Err(failure) = call!(api, LinksClient.create(message)) else { continue };
+        let failure = match call!(api, LinksClient.create(message)) {
+            Ok(created) => {
+                for warning in &created.warnings {
+                    tell(&format!("warning: link {name}: {}", plain(warning)));
+                }
+                continue;
+            }
+            Err(failure) => failure,
+        };
         // The call also fails if the link was created and its server is down.
         match find_link(api, of, name)? {
             Some(_) => tell(&failure.to_string()),

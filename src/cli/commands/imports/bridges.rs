@@ -94,10 +94,7 @@ impl Plan {
         let mut urls = addresses.map(|it| format!("{scheme}://{}", host_and_port(it)));
         let url = urls.next().unwrap_or_default();
         let further_urls = Vec::from_iter(urls);
-        if !further_urls.is_empty() && !bridge.flag("round_robin")? {
-            self.left_out
-                .push(address.says("the return to the first address: a link stays at an address until it fails"));
-        }
+        let round_robin = !further_urls.is_empty() && bridge.flag("round_robin")?;
         if let Some(line) = bridge.line(&["bridge_protocol_version"]).filter(|it| it.value() == "mqttv31") {
             self.left_out.push(line.says("MQTT 3.1: the link uses 3.1.1"));
         }
@@ -108,6 +105,7 @@ impl Plan {
         Ok(CreateLinkRequest {
             url,
             further_urls,
+            round_robin,
             allow_later: true,
             clean_session: clean_session(bridge)?.to_owned(),
             mqtt_version: if is_old { "3.1.1" } else { "5.0" }.to_owned(),

@@ -169,15 +169,16 @@ fn a_bridge_that_the_cluster_would_refuse_stops_the_plan() {
 #[test]
 fn a_bridge_keeps_its_addresses_and_sessions_and_names_the_rest() {
     let conf = "connection c\naddress 10.0.0.7 fd00::7:1884\ncleansession true\nlocal_cleansession false\n\
-                notification_topic $SYS/up\ntopic t\ntopic $events/# in\nconnection d\naddress b\ntopic u in\ntopic u";
+                notification_topic $SYS/up\ntopic t\ntopic $events/# in\nconnection d\naddress b c\nround_robin true\n\
+                topic u in\ntopic u";
     let plan = plan(conf, "").unwrap();
     let link = &plan.links[0];
     assert_eq!([&link.url, &link.further_urls[0]], ["mqtt://10.0.0.7:1883", "mqtt://[fd00::7]:1884"]);
     assert_eq!([&link.clean_session, &plan.links[1].clean_session], ["remote", "none"]);
+    assert_eq!([link.round_robin, plan.links[1].round_robin], [false, true]);
     assert!(link.state_topic.is_empty() && link.rules.len() == 1);
     let said = [plan.left_out, plan.needs].concat().join("\n");
-    for named in ["return to the first", "$events/#", "notifications of link c-1", "u: mosquitto unsub", "fd00::7/128"]
-    {
+    for named in ["$events/#", "notifications of link c-1", "u: mosquitto unsub", "fd00::7/128"] {
         assert!(said.contains(named), "{named} is not in {said}");
     }
 }

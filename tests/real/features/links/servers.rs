@@ -67,6 +67,20 @@ async fn mosquitto_wins_a_conflict_and_gets_back_its_retained_messages() {
     let (cluster, at) = (start(1).await, free_address());
     let here = async || connect(&cluster, 1, &credentials(&cluster)[0]).await;
     let server = mosquitto(at).await;
+    let first = free_address();
+    let urls = format!("--to mqtt://{first} --further-url mqtt://{at}");
+    cli(&cluster, &format!("link create back --filter back --qos 1 {urls} --state-topic back/state")).await;
+    let _first = mosquitto(first).await;
+
+    // The server has an older value, as a former bridge leaves it, and a value of its own.
+    let mut there = client_of(at).await;
+    there.publish("clean/ours", "0", QoS::AtLeastOnce, true).await.expect("is taken");
+    there.publish("clean/lamp", "2", QoS::AtLeastOnce, true).await.expect("is taken");
+    here().await.publish("clean/ours", "1", QoS::AtLeastOnce, true).await.expect("is taken");
+    let mut there = subscribed(there, "clean/ours").await;
+    let options = "--direction both --qos 1 --mqtt-version 3.1.1 --clean-session both";
+    cli(&cluster, &format!("link create clean --filter clean/# --to mqtt://{at} {options}")).await;
+
     let mut watchers = Vec::new();
     for (link, version) in [("new", "5.0"), ("old", "3.1.1")] {
         let to = format!("mqtt://{at} --mqtt-version {version}");
@@ -83,10 +97,12 @@ async fn mosquitto_wins_a_conflict_and_gets_back_its_retained_messages() {
         gets(&mut there, &topic, 1..3).await;
         gets(&mut subscribed(here().await, &topic).await, &topic, 2..3).await;
     }
+    gets(&mut there, "clean/ours", 0..2).await;
+    gets(&mut subscribed(client_of(first).await, "back/state").await, "back/state", 1..2).await;
     cli(&cluster, "link update new --copy-retained").await;
     assert!(server.interrupt().await);
     let _server = mosquitto(at).await;
-    for topic in ["new/lamp", "old/lamp"] {
+    for topic in ["new/lamp", "old/lamp", "clean/lamp"] {
         gets(&mut subscribed(client_of(at).await, topic).await, topic, 2..3).await;
     }
 }
@@ -124,6 +140,16 @@ async fn a_link_to_nats_falls_back_to_mqtt_311() {
     let mut server = Talker::start_reading_errors(Command::new("nats-server").arg("-c").arg(&settings));
     server.line("Server is ready").await;
     carries_both_ways(&cluster, at, "", "3.1.1").await;
+
+    // NATS sends a copy for each filter.
+    let create = format!("link create two --broker hello --namespace demo --to mqtt://{at}");
+    let words = create.split(' ').chain(["--rule", "a/+/c in", "--rule", "a/b/+ in"]);
+    cluster.cli(1, &Vec::from_iter(words)).await.expect("succeeds");
+    let mut reader = subscribed(connect(&cluster, 1, &credentials(&cluster)[0]).await, "a/#").await;
+    let mut writer = client_of(at).await;
+    publish(&mut writer, "a/x/x", 0..1).await;
+    publish(&mut writer, "a/b/c", 0..50).await;
+    gets(&mut reader, "a/b/c", 0..50).await;
 }
 
 #[tokio::test]

@@ -211,23 +211,9 @@ impl<'a> Comparison<'a> {
         })
     }
 
-    /// Whether only a copy of retained messages brings it to server 0, which may send its own value first.
-    fn may_lose_to_first_copy(&self, message: &Message) -> bool {
-        let Some(Path { hops, topic }) = self.path(message, Place::Server(0)) else { return false };
-        let Some(Hop { bridge, way, topic: at_site }) = hops.last() else { return false };
-        let is_queued = message.qos.min(self.setup.limits.max_qos) != QoS::AtMostOnce
-            && hops
-                .iter()
-                .all(|hop| hop.bridge.matching(hop.way, &hop.topic).iter().any(|it| it.qos != QoS::AtMostOnce))
-            && bridge.local_cleansession != Some(true);
-        let is_two_way = bridge.rename(way.back(), &topic).as_ref() == Some(at_site);
-        let has_old_value = self.setup.outage == Outage::Partition && message.round == Round::Outage;
-        message.retain && has_old_value && is_two_way && !is_queued && !bridge.cleansession
-    }
-
     /// Whether the allowed differences explain why the client got other messages from Rookery than from mosquitto.
     fn are_arrivals_allowed(&mut self, message: &Message, receiver: &Device, both: [Vec<Arrival>; 2]) -> bool {
-        let [mut expected, mut imported] = both.map(|mut arrivals| {
+        let [mut expected, imported] = both.map(|mut arrivals| {
             if message.retain {
                 // Each copy of the retained messages brings this one again, with the QoS of some subscription.
                 arrivals = Vec::from_iter(BTreeSet::from_iter(arrivals.into_iter().map(|it| Arrival { qos: 0, ..it })));
@@ -237,12 +223,10 @@ impl<'a> Comparison<'a> {
         });
         let path = self.path(message, receiver.place);
         if expected != imported && message.retain && self.comes_back(message) {
-            // Under another name, it comes back whenever one of the brokers copies retained messages.
-            for arrivals in [&mut expected, &mut imported] {
-                let count = arrivals.len();
-                arrivals.retain(|it| path.as_ref().is_some_and(|path| path.topic == it.topic));
-                self.met.extend((arrivals.len() < count).then_some(Difference::Echo));
-            }
+            // Under another name, it comes back whenever mosquitto copies retained messages.
+            let count = expected.len();
+            expected.retain(|it| path.as_ref().is_some_and(|path| path.topic == it.topic));
+            self.met.extend((expected.len() < count).then_some(Difference::Echo));
         }
         let delivery = Delivery { setup: self.setup, message, receiver, path, imported: &imported };
         for difference in Difference::ALL {
@@ -250,13 +234,6 @@ impl<'a> Comparison<'a> {
                 return true;
             }
             let changed = match difference {
-                Difference::FirstCopy
-                    if imported.is_empty()
-                        && receiver.place == Place::Server(0)
-                        && self.may_lose_to_first_copy(message) =>
-                {
-                    Vec::new()
-                }
                 Difference::Echo if self.comes_back(message) => delivery.without_echo(&expected),
                 _ => delivery.with(difference, &expected).unwrap_or_else(|| expected.clone()),
             };
@@ -293,16 +270,8 @@ impl<'a> Comparison<'a> {
         if !self.comes_back(message) {
             return None;
         }
-        let is_own_value = place == Place::Server(0) && self.setup.origin(message) == place;
-        let is_lost = self.setup.outage == Outage::Restart && newest.round < Round::Outage;
-        if is_own_value && is_lost && is_direct && imported.is_none() && self.setup.bridges[0].cleansession {
-            return Some(Difference::NotRestored);
-        }
         if !is_direct {
-            return Some(Difference::Echo);
-        }
-        if imported.is_some() && !is_newest && self.may_lose_to_first_copy(newest) {
-            return Some(Difference::FirstCopy);
+            return imported.is_none().then_some(Difference::Echo);
         }
         (is_newest && original < Some(*number)).then_some(Difference::NewestRetained)
     }

@@ -14,13 +14,11 @@ pub enum Difference {
     Overlap,
     RaisedQos,
     NewestRetained,
-    NotRestored,
-    FirstCopy,
 }
 
 impl Difference {
     /// In the order in which they are applied to a message.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 10] = [
         Self::Takeover,
         Self::Defaults,
         Self::MessageSize,
@@ -31,8 +29,6 @@ impl Difference {
         Self::Overlap,
         Self::RaisedQos,
         Self::NewestRetained,
-        Self::NotRestored,
-        Self::FirstCopy,
     ];
 
     /// The first cell of its row.
@@ -48,8 +44,6 @@ impl Difference {
             Self::Overlap => "Overlapping subscriptions or rules",
             Self::RaisedQos => "QoS 1 by an outgoing rule with QoS 2",
             Self::NewestRetained => "A retained topic in both directions, after an outage",
-            Self::NotRestored => "The same with `cleansession true`, after the server has lost its retained messages",
-            Self::FirstCopy => "The same, if the outage begins within seconds after the import",
         }
     }
 }

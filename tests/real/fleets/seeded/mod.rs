@@ -131,8 +131,7 @@ async fn an_import_changes_no_behaviour() {
     println!("{count} seeds; so many of them met each allowed difference: {differences:?}");
     assert!(failures.is_empty(), "{} seeds failed\n{}", failures.len(), failures.concat());
     if count >= SEEDS_FOR_ALL_DIFFERENCES {
-        // That one depends on timing.
-        let gone = Difference::ALL.into_iter().find(|it| !differences.contains_key(it) && *it != Difference::FirstCopy);
+        let gone = Difference::ALL.into_iter().find(|it| !differences.contains_key(it));
         assert_eq!(gone, None, "no seed meets this difference any more: remove it from the manual");
     }
 }

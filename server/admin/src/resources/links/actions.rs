@@ -31,6 +31,8 @@ const ATTEMPTS: u32 = 3;
 const ASK_EVERY: Duration = Duration::from_millis(50);
 /// Most links that the status of the cluster names.
 const NAMED_LINKS: usize = 5;
+const NOT_ALLOWED_YET: &str =
+    "the bridge connects when outbound.allow has its address on every node; until then, its messages wait";
 
 fn command(change: LinkChange) -> ApiResult<CommandBody> {
     Ok(CommandBody::Link(Box::new(change)))
@@ -47,13 +49,11 @@ pub async fn create(call: Call, r: CreateLinkRequest) -> ApiResult<admin::Link> 
     let (id, broker) = (LinkId(caller.rng.u128()), caller.broker(&of)?.id);
     let (first_rule, further_rules) = creation::rules(&r)?;
     let remote = remote(&caller, id, &given, None)?.ok_or_else(no_destination)?;
-    if !r.allow_later {
-        check_allowed(&caller, &remote)?;
-    }
+    let must_wait = check_allowed(&caller, &remote, r.allow_later)?;
     let options = creation::options(&r)?;
     let change = LinkChange::Create { id, broker, name: name.clone(), first_rule, remote, further_rules, options };
     let (index, _) = caller.write(|| command(change)).await?;
-    settled(&caller.after(index).await?, broker, &name, "created").await
+    settled(&caller.after(index).await?, broker, &name, "created", must_wait).await
 }
 
 fn to_namespace(r: &UpdateLinkRequest) -> &str {
@@ -75,7 +75,7 @@ fn no_destination() -> ApiError {
 /// The other broker that `r` names, if any.
 fn remote(caller: &Caller, id: LinkId, r: &UpdateLinkRequest, before: Option<&Link>) -> ApiResult<Option<Remote>> {
     let of_server = [&r.url, &r.mqtt_version, &r.client_id, &r.user_name, &r.password, &r.ca, &r.certificate, &r.key];
-    let has_options = !r.alpn.is_empty() || r.no_bridge_bit || !r.further_urls.is_empty();
+    let has_options = !r.alpn.is_empty() || r.no_bridge_bit || r.round_robin || !r.further_urls.is_empty();
     let has_server = has_options || of_server.iter().any(|it| !it.is_empty());
     let has_broker = !r.to_broker.is_empty() || !r.to_namespace.is_empty();
     Ok(match (has_server, has_broker) {
@@ -129,10 +129,14 @@ pub async fn update(call: Call, r: UpdateLinkRequest) -> ApiResult<admin::Link> 
     let caller = call.change(Access::USER, "update link", &r.request_id, about).await?;
     let link = caller.state.find_link(caller.broker(&of)?.id, &name)?;
     let remote = remote(&caller, link.id, &r, Some(link))?;
-    match &remote {
-        Some(remote) => check_allowed(&caller, remote)?,
-        None => check_covered(&caller, link)?,
-    }
+    let must_wait = match &remote {
+        Some(remote) => check_allowed(&caller, remote, r.allow_later)?,
+        None if r.allow_later => return Err(ApiError::invalid("allow_later: it needs a URL")),
+        None => {
+            check_covered(&caller, link)?;
+            false
+        }
+    };
     let patch = LinkPatch {
         rules: if r.rules.is_empty() { None } else { Some(rules::parse(&r.rules)?) },
         remote,
@@ -155,7 +159,7 @@ pub async fn update(call: Call, r: UpdateLinkRequest) -> ApiResult<admin::Link> 
         patch => LinkChange::Update { broker, id, patch },
     };
     let (index, _) = caller.write(|| command(change)).await?;
-    settled(&caller.after(index).await?, broker, &name, "changed").await
+    settled(&caller.after(index).await?, broker, &name, "changed", must_wait).await
 }
 
 /// A caller must not make a link read from or write to a broker that the caller's token does not cover.
@@ -185,7 +189,7 @@ async fn set_paused(call: Call, r: LinkRequest, paused: bool) -> ApiResult<admin
     }
     let (index, _) =
         caller.write(|| command(LinkChange::SetPaused { broker: link.broker, name: name.clone(), paused })).await?;
-    settled(&caller.after(index).await?, link.broker, &name, done).await
+    settled(&caller.after(index).await?, link.broker, &name, done, false).await
 }
 
 pub async fn delete(call: Call, r: LinkRequest) -> ApiResult<()> {
@@ -196,8 +200,15 @@ pub async fn delete(call: Call, r: LinkRequest) -> ApiResult<()> {
     caller.restrict(|| command(LinkChange::Delete { broker, name })).await
 }
 
-/// Waits until a node has connected or paused the link, as the caller's state has it.
-async fn settled(caller: &Caller, broker: BrokerId, name: &Name, done: &str) -> ApiResult<admin::Link> {
+/// Waits until a node has connected or paused the link, as the caller's state has it. `must_wait`: the caller has accepted
+/// that the link cannot connect yet. Its messages are queued before its first attempt fails.
+async fn settled(
+    caller: &Caller,
+    broker: BrokerId,
+    name: &Name,
+    done: &str,
+    must_wait: bool,
+) -> ApiResult<admin::Link> {
     let (link, mut why) =
         (caller.state.find_link(broker, name)?, "its node or the other broker has not responded yet".to_owned());
     let wait = async {
@@ -205,6 +216,11 @@ async fn settled(caller: &Caller, broker: BrokerId, name: &Name, done: &str) -> 
             let seen = Seen::ask(&caller.seeing(caller.service().view()), [broker].into()).await;
             match seen.of(link).map(|it| &it.progress) {
                 Some(it) if link.paused || it.qos.is_some() => return Some(described(caller, link, &seen)),
+                Some(LinkProgress { failures: 1.., .. }) if must_wait => {
+                    let mut waiting = described(caller, link, &seen);
+                    waiting.warnings.push(NOT_ALLOWED_YET.to_owned());
+                    return Some(waiting);
+                }
                 Some(LinkProgress { failures: failures @ 1.., error: Some((_, error)), .. }) => {
                     why = format!("it is not connected, and tries again ({error})");
                     if *failures >= ATTEMPTS {
@@ -332,6 +348,7 @@ fn message(caller: &Caller, link: &Link, seen: &Seen) -> admin::Link {
         alpn: server.map(|it| it.alpn.clone()).unwrap_or_default(),
         no_bridge_bit: server.is_some_and(|it| it.omits_bridge_bit),
         further_urls: server.iter().flat_map(|it| &it.further_urls).map(|url| caller.shown_url(url)).collect(),
+        round_robin: server.is_some_and(|it| it.is_round_robin),
         clean_session: name_of(link.options.clean_session, &CLEAN_SESSIONS).to_owned(),
         dead_letters: progress.dead_letters,
         dead_letter_session: link.dead_letter_session().to_string(),

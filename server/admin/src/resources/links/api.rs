@@ -33,6 +33,8 @@ view!(admin::Link as "Link", |it| {
     to,
     /// The URLs that it tries in turn when it cannot connect.
     further_urls,
+    /// Whether it stays at a further URL when the first one works again.
+    round_robin,
     /// The version in use.
     mqtt_version,
     /// Whether it speaks MQTT 3.1.1 if the server has no MQTT 5.
@@ -82,10 +84,11 @@ view!(admin::Link as "Link", |it| {
 const NAME: Field = path("link", Kind::Name, "The name of a bridge.");
 const URL: Field = body("url", Kind::Text, "The other broker: mqtts://, wss://, mqtt:// or ws://, its host and port.");
 const FURTHER_URLS: Field = body("further_urls", Kind::Texts, "URLs to try in turn when the bridge cannot connect.");
+const ROUND_ROBIN: Field = body("round_robin", Kind::Flag, "Stay at a further URL when the first one works again.");
 const ALLOW_LATER: Field = body(
     "allow_later",
     Kind::Flag,
-    "Create it even if outbound.allow lacks its address. It connects once that is allowed.",
+    "Accept the URL even if outbound.allow lacks its address. The bridge connects once that is allowed.",
 );
 const VERSION: Field = body(
     "mqtt_version",
@@ -155,6 +158,7 @@ pub fn register(catalog: &mut Catalog) {
             to_broker: TO_BROKER, to_namespace: TO_NAMESPACE, further_urls: FURTHER_URLS, clean_session: CLEAN_SESSION,
             url: URL, mqtt_version: VERSION, client_id: CLIENT_ID, user_name: USER_NAME, password: PASSWORD,
             ca: CA, certificate: CERTIFICATE, key: KEY, alpn: ALPN, no_bridge_bit: NO_BRIDGE_BIT, allow_later: ALLOW_LATER,
+            round_robin: ROUND_ROBIN,
         });
         /// Describes a link, with its state and its last error.
         GET BROKER_PATH "/links/{link}", describeLink: describe(LinkRequest { namespace: NAMESPACE, broker: BROKER, name: NAME });
@@ -164,7 +168,8 @@ pub fn register(catalog: &mut Catalog) {
             rules: RULES => rules, copy_retained: COPY_RETAINED, state_topic: STATE_TOPIC, state_local_only: STATE_LOCAL_ONLY,
             to_broker: TO_BROKER, to_namespace: TO_NAMESPACE, further_urls: FURTHER_URLS, clean_session: CLEAN_SESSION,
             url: URL, mqtt_version: VERSION, client_id: CLIENT_ID, user_name: USER_NAME, password: PASSWORD,
-            ca: CA, certificate: CERTIFICATE, key: KEY, alpn: ALPN, no_bridge_bit: NO_BRIDGE_BIT,
+            ca: CA, certificate: CERTIFICATE, key: KEY, alpn: ALPN, no_bridge_bit: NO_BRIDGE_BIT, allow_later: ALLOW_LATER,
+            round_robin: ROUND_ROBIN,
         });
         /// Disconnects a link. Its messages wait.
         POST BROKER_PATH "/links/{link}/pause", pauseLink: pause(LinkRequest { namespace: NAMESPACE, broker: BROKER, name: NAME });

@@ -82,6 +82,12 @@ impl Splice<'_> {
         if from == Side::Remote && (message.retain || self.terms[from as usize].clears_retain()) {
             self.copy.note_present(&message.topic);
         }
+        let subscriptions = &self.subscriptions[from as usize];
+        // A stored message comes once for each SUBSCRIBE, and a repeated one may have lost its copies.
+        let is_new = !message.dup && (!message.retain || self.has_copied);
+        if subscriptions.lacks_covers && is_new && self.history.covers.is_watching() {
+            self.history.covers.watch(&message, subscriptions.matching(&message.topic));
+        }
         let shape = Shape::of(&message);
         match (self.pass_on(from, message, shape, out), receipt) {
             (Fate::Sent, Some(receipt)) => return self.await_answer(receipt, shape, raw),
@@ -107,12 +113,20 @@ impl Splice<'_> {
         }
         let mut route = Route::take(&mut message);
         if !route.allows(&self.terms[from as usize].name, &self.terms[from.other() as usize].name) {
-            if from == Side::Remote || !self.is_restored(&message, &route) {
+            if from == Side::Remote {
+                self.note_looped(&message, &route);
+                return Fate::Looped;
+            }
+            if !self.is_restored(&message, &route) {
                 return Fate::Looped;
             }
             route.clear();
         }
         let source_topic = (message.retain && self.topics.is_two_way).then(|| message.topic.clone());
+        if from == Side::Remote && source_topic.is_some() {
+            // Several topics there may have the same name here. A restore must not choose another one.
+            route.remember_topic(&message.topic);
+        }
         if !self.adapt(from, &mut message, route) {
             return Fate::Dropped(format!("no rule gives the topic {:?} a name there", cut(&message.topic)));
         }
@@ -130,19 +144,10 @@ impl Splice<'_> {
         if let Some(source_topic) = &source_topic
             && message.retain
         {
-            let [local, remote] =
-                if from == Side::Local { [source_topic, &message.topic] } else { [&message.topic, source_topic] };
-            self.history.conflicts.note(from, local, remote, &message.payload);
+            self.note_retained(from, source_topic, &message);
         }
         let fate = if message.packet_id.is_some() { Fate::Sent } else { Fate::Carried };
         self.send(from, message, out).map_or_else(|why| Fate::Rejected(why.to_string()), |()| fate)
-    }
-
-    /// Whether a message of the own broker goes back to the other one, which has lost it.
-    fn is_restored(&mut self, message: &Publish, route: &Route) -> bool {
-        message.retain
-            && route.comes_from(&self.terms[Side::Remote as usize].name)
-            && self.topics.twin(&message.topic).is_some_and(|twin| self.copy.restores(&twin))
     }
 
     /// Makes a message of `from` fit for the other side. Returns `false` if it has no topic there.
@@ -171,10 +176,11 @@ impl Splice<'_> {
             && self.topics.carries(Side::Remote, &message.topic)
         {
             if !target.has_bridge_bit {
-                self.history.echoes.expect(&message);
+                self.history.echoes.expect(&message, 1);
             }
             if message.retain && !self.copy.is_done() {
-                self.copied.expect(&message);
+                let copies = self.subscriptions[Side::Remote as usize].matching(&message.topic);
+                self.copied.expect(&message, copies as u32);
             }
         }
         encode_within(Packet::Publish(message), target.version, target.max_packet, out[from.other() as usize]).map(drop)
@@ -186,16 +192,22 @@ impl Splice<'_> {
         if self.topics.state[from as usize].as_ref() == Some(&message.topic) {
             return Some(Fate::LeftOut);
         }
+        if from == Side::Remote
+            && message.retain
+            && self.own_values.as_mut().is_some_and(|it| it.beats(&message.topic, &message.payload))
+        {
+            self.copied.take(message);
+            return Some(Fate::Looped);
+        }
         let source = &self.terms[from as usize];
         if source.is_rookery {
             return None;
         }
+        if self.subscriptions[from as usize].is_covered(&message.topic) && !self.topics.carries(from, &message.topic) {
+            return Some(Fate::LeftOut);
+        }
         if source.version == Version::V5 {
             return self.overlaps.is_copy(message).then_some(Fate::LeftOut);
-        }
-        // It may be older than this broker's value. The copy from the other broker brings it again.
-        if message.retain && !message.payload.is_empty() && self.topics.copies_own_first && self.copy.awaits_remote() {
-            return Some(Fate::LeftOut);
         }
         let is_echo = if message.retain { self.copied.take(message) } else { self.history.echoes.take(message) };
         let is_stored = message.retain && source.clears_retain();

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use proptest::prelude::*;
 use rookery_broker::mqtt::codec::{MAX_PACKET, Publish, Suback, split};
+use rookery_broker::mqtt::session::internal::Route;
 use rookery_metadata::Side::{Local, Remote};
 
 use super::*;
@@ -15,6 +16,7 @@ const ID: PacketId = PacketId::MIN;
 pub fn terms(name: &str) -> Terms {
     Terms {
         name: name.into(),
+        url_names: vec!["other URL".into()],
         version: Version::V5,
         is_rookery: false,
         has_bridge_bit: false,
@@ -165,19 +167,37 @@ fn a_server_of_mqtt_311_sends_nothing_back_and_is_asked_for_its_retained_message
     }
 }
 
+#[test]
+fn a_link_is_not_connected_before_a_server_of_mqtt_311_has_its_new_filters() {
+    for (rule, has_new_filters, subscribes) in
+        [("t in 1", false, false), ("t in 1", true, true), ("t both 1", true, false)]
+    {
+        let (topics, mut history) = (topics(&[rule]), History { has_new_filters, ..<_>::default() });
+        let server = Terms { version: Version::V311, has_bridge_bit: true, ..terms("b") };
+        let mut buffers = [BytesMut::new(), BytesMut::new()];
+        let mut link = Splice::begin(&topics, with_server(server), &mut history, &mut buffers.each_mut());
+        let granted =
+            Suback { packet_id: PacketId::MAX, reasons: vec![ReasonCode::SUCCESS], properties: <_>::default() };
+        gets(&mut link, Local, Packet::Suback(granted));
+        assert_eq!((!buffers[1].is_empty(), link.qos().is_none()), (subscribes, has_new_filters), "{rule}");
+    }
+}
+
 fn retained(topic: &str, payload: &'static str) -> Packet {
     Packet::Publish(Box::new(Publish { topic: topic.into(), payload: payload.into(), retain: true, ..<_>::default() }))
 }
 
 /// Lets a second pass, and grants its subscriptions. Returns their sides, with the option No Local.
 fn subscribes(link: &mut Splice<'_>) -> Vec<(Side, bool)> {
-    let granted = Suback { packet_id: PacketId::MAX, reasons: vec![ReasonCode::SUCCESS], properties: <_>::default() };
-    for side in Side::BOTH {
-        gets(link, side, Packet::Suback(granted.clone()));
+    for packet_id in [u16::MAX, u16::MAX - 1].into_iter().filter_map(PacketId::new) {
+        let granted = Suback { packet_id, reasons: vec![ReasonCode::SUCCESS], properties: <_>::default() };
+        for side in Side::BOTH {
+            gets(link, side, Packet::Suback(granted.clone()));
+        }
     }
     let packets = Side::BOTH.into_iter().zip(written(|out| link.tick(false, out).unwrap()).1);
     let request = |(side, packets): (Side, Vec<Packet>)| match &packets[..] {
-        [Packet::Subscribe(it)] => Some((side, it.filters[0].no_local)),
+        [Packet::Subscribe(it), ..] => Some((side, it.filters[0].no_local)),
         _ => None,
     };
     packets.filter_map(request).collect()
@@ -191,11 +211,104 @@ fn a_broker_without_the_session_gets_back_only_the_retained_messages_that_it_lac
     assert_eq!(subscribes(&mut link), [(Remote, true)]);
     let present = gets(&mut link, Remote, retained("present", "1"))[0].remove(0);
     let Packet::Publish(mut lost) = retained("lost", "1") else { unreachable!() };
-    rookery_broker::mqtt::session::internal::Route::take(&mut lost).put(&mut lost, "b");
+    Route::take(&mut lost).put(&mut lost, "b");
     assert_eq!([subscribes(&mut link), subscribes(&mut link)], [vec![], vec![(Local, false)]]);
     assert_eq!([present, Packet::Publish(lost)].map(|it| gets(&mut link, Local, it)[1].len()), [0, 1]);
     assert_eq!([subscribes(&mut link), subscribes(&mut link)], [vec![], vec![(Local, true)]]);
     assert!(!history.has_lost_session);
+}
+
+fn message(packet: Packet) -> Publish {
+    let Packet::Publish(message) = packet else { panic!("{packet:?}") };
+    *message
+}
+
+/// A retained message that the link has brought from this broker.
+fn brought(from: &str, topic: &str, payload: &'static str) -> Publish {
+    let mut message = message(retained(topic, payload));
+    Route::take(&mut message).put(&mut message, from);
+    message
+}
+
+/// Begins as the runner does, at an own broker that has these retained messages with their times.
+fn begin_with<'a>(topics: &'a Topics, history: &'a mut History, server: Terms, own: &[(u64, Publish)]) -> Splice<'a> {
+    let terms = with_server(server);
+    if !history.filters_to_read(topics, &terms[1]).is_empty() {
+        for (at, message) in own {
+            history.on_retained(topics, terms.each_ref(), UnixMillis(*at), message.clone());
+        }
+    }
+    Splice::begin(topics, terms, history, &mut [BytesMut::new(), BytesMut::new()].each_mut())
+}
+
+#[test]
+fn a_stored_message_of_the_server_replaces_only_an_own_value_that_it_has_had() {
+    for version in [Version::V311, Version::V5] {
+        let mut topics = topics(&["# both 0"]);
+        topics.copies_retained = true;
+        let mut history = History { carried_until: UnixMillis(5), ..History::new(true) };
+        history.on_new_session(Remote);
+        let own = [(9, "newer"), (1, "same"), (1, "carried")].map(|(at, it)| (at, message(retained(it, "ours"))));
+        let server = Terms { version, has_bridge_bit: version == Version::V311, had_session: false, ..terms("b") };
+        let mut link = begin_with(&topics, &mut history, server, &own);
+        if version == Version::V5 {
+            assert_eq!(subscribes(&mut link), [(Remote, true)]);
+        }
+        let arriving = [("newer", "old"), ("same", "ours"), ("carried", "theirs"), ("newer", "old"), ("newer", "live")];
+        let passed = arriving.map(|(topic, payload)| gets(&mut link, Remote, retained(topic, payload))[0].len());
+        assert_eq!(passed, [0, 0, 1, 0, 1]);
+    }
+}
+
+#[test]
+fn a_message_is_not_restored_under_another_name() {
+    let mut topics = topics(&["c/+ both 0 _ site/", "c/# in 0"]);
+    topics.copies_retained = true;
+    let mut history = History { has_lost_session: true, ..<_>::default() };
+    let mut link = begin_with(&topics, &mut history, terms("b"), &[]);
+    let stored = ["c/x", "site/c/y"].map(|topic| gets(&mut link, Remote, retained(topic, "1"))[0].remove(0));
+    // The server has lost both.
+    let mut link = begin_with(&topics, &mut history, terms("b"), &[]);
+    assert_eq!([subscribes(&mut link), subscribes(&mut link)], [[(Remote, true)], [(Local, false)]]);
+    assert_eq!(stored.map(|it| gets(&mut link, Local, it)[1].len()), [0, 1]);
+}
+
+#[test]
+fn a_node_that_takes_over_finds_the_conflicts_of_the_last_one() {
+    let ours_stored_there = Packet::Publish(Box::new(brought("a", "t", "ours")));
+    for (own, from, second, is_conflict) in [
+        (message(retained("t", "ours")), Remote, retained("t", "theirs"), true),
+        (brought("other URL", "t", "theirs"), Remote, retained("t", "newer"), false),
+        (brought("b", "t", "theirs"), Local, retained("t", "ours"), true),
+        (brought("b", "t", "theirs"), Remote, ours_stored_there.clone(), true),
+        (brought("b", "t", "theirs"), Remote, retained("t", "newer"), false),
+        (message(retained("t", "ours")), Remote, ours_stored_there, false),
+    ] {
+        let (mut topics, mut history) = (topics(&["t both 1"]), History::default());
+        topics.copies_retained = true;
+        gets(&mut begin_with(&topics, &mut history, terms("b"), &[(0, own)]), from, second.clone());
+        assert_eq!(history.conflicts.are_open(), is_conflict, "{second:?}");
+    }
+}
+
+#[test]
+fn after_a_takeover_rookery_is_asked_for_the_messages_that_came_by_the_link_too() {
+    let (mut topics, mut history) = (topics(&["t both 1"]), History::default());
+    topics.copies_retained = true;
+    for no_local in [false, true] {
+        let mut link = begin_with(&topics, &mut history, Terms { is_rookery: true, ..terms("b") }, &[]);
+        let requests = [(); 3].map(|()| subscribes(&mut link)).concat();
+        let back = (!no_local).then_some((Remote, true));
+        assert_eq!(requests, Vec::from_iter([(Local, true), (Remote, no_local)].into_iter().chain(back)));
+    }
+}
+
+#[test]
+fn what_only_a_wider_filter_matches_is_left_out_without_an_error() {
+    let (topics, mut history) = (topics(&["a/+/c in 0", "a/b/+ in 0"]), History::default());
+    let mut link = begin_with(&topics, &mut history, Terms { has_subscription_ids: false, ..terms("b") }, &[]);
+    assert_eq!(["a/b/c", "a/x/x"].map(|topic| gets(&mut link, Remote, retained(topic, "1"))[0].len()), [1, 0]);
+    assert_eq!(history.counts[1], LinkCounts { carried: 1, ..<_>::default() });
 }
 
 #[test]

@@ -29,6 +29,7 @@ pub fn destination(r: &CreateLinkRequest) -> UpdateLinkRequest {
         to_broker: r.to_broker,
         url: r.url,
         further_urls: r.further_urls,
+        round_robin: r.round_robin,
         mqtt_version: r.mqtt_version,
         client_id: r.client_id,
         user_name: r.user_name,

@@ -65,6 +65,9 @@ pub fn server(
     if is_mqtt_311 && r.user_name.is_empty() && !r.password.is_empty() {
         return Err(ApiError::invalid("user_name: MQTT 3.1.1 allows no password without one"));
     }
+    if r.round_robin && r.further_urls.is_empty() {
+        return Err(ApiError::invalid("round_robin: it needs a further URL"));
+    }
     let secrets = LinkSecrets { password: r.password.clone(), key: r.key.clone() };
     // Every server takes a client ID of 23 letters and digits.
     let usual_id =
@@ -82,18 +85,25 @@ pub fn server(
         omits_bridge_bit: r.no_bridge_bit,
         further_urls: further_urls(&url, &r.further_urls)
             .map_err(|why| ApiError::invalid(format!("further_urls: {why}")))?,
+        is_round_robin: r.round_robin,
     })
 }
 
-/// Refuses an IP address to which this node may not connect. The node checks every address again before it connects.
-pub fn check_allowed(caller: &Caller, remote: &Remote) -> ApiResult<()> {
-    let Remote::Server(server) = remote else { return Ok(()) };
+/// Refuses an IP address to which this node may not connect, unless `allow_later` is set. Then returns whether the link
+/// must wait until one of its addresses is allowed. The node checks every address again before it connects.
+pub fn check_allowed(caller: &Caller, remote: &Remote, allow_later: bool) -> ApiResult<bool> {
+    let Remote::Server(server) = remote else { return Ok(false) };
+    let mut must_wait = true;
     for text in std::iter::once(&server.url).chain(&server.further_urls) {
         let allowed = url(text)
             .and_then(|url| caller.outbound.check_host(&url.host, url.scheme.is_tls()).map_err(|why| why.to_string()));
-        allowed.map_err(|why| ApiError::invalid(format!("url: {why}")))?;
+        match allowed {
+            Ok(()) => must_wait = false,
+            Err(_) if allow_later => {}
+            Err(why) => return Err(ApiError::invalid(format!("url: {why}; add it there, or use --allow-later"))),
+        }
     }
-    Ok(())
+    Ok(must_wait)
 }
 
 fn further_urls(first: &ServerUrl, texts: &[String]) -> Result<Vec<String>, String> {

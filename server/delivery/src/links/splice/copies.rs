@@ -1,0 +1,161 @@
+//! The retained messages of a pair of connections: their copies, and their conflicts. PURE.
+
+use rookery_base::clock::UnixMillis;
+use rookery_broker::mqtt::codec::{Publish, RetainHandling, Version};
+use rookery_broker::mqtt::session::internal::Route;
+use rookery_metadata::Side;
+
+use super::{History, Outputs, Splice, Terms};
+use crate::links::conflicts::Delays;
+use crate::links::retained::{Load, Order};
+use crate::links::topics::Topics;
+
+/// What a node knows of the retained messages that have passed the link.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Knowledge {
+    /// Another node may have run the link.
+    #[default]
+    Nothing,
+    /// It has read them at the own broker. The next copy shows the conflicts that the other node has left unrepaired.
+    Recalled,
+    Complete,
+}
+
+/// With the bridge bit, the link cannot tell a server's stored messages from new ones.
+pub(super) fn copies(topics: &Topics, server: &Terms) -> bool {
+    topics.copies_retained || server.has_bridge_bit
+}
+
+impl History {
+    pub(super) fn order(&self, topics: &Topics, server: &Terms) -> Order {
+        if !(self.has_lost_session && topics.is_two_way && copies(topics, server)) {
+            Order::OwnFirst
+        } else if server.version == Version::V311 && !server.had_session {
+            Order::ServerAtOnce
+        } else {
+            Order::ServerFirst
+        }
+    }
+
+    /// Whether the next connection asks the server for its retained messages before it has sent the own ones.
+    pub(super) fn asks_server_first(&self, topics: &Topics, server: &Terms) -> bool {
+        match self.order(topics, server) {
+            Order::OwnFirst => false,
+            Order::ServerFirst => !self.trial.is_running(),
+            Order::ServerAtOnce => true,
+        }
+    }
+
+    /// The filters whose retained messages the caller reads at the own broker before the next [`Splice::begin`].
+    pub fn filters_to_read<'a>(&self, topics: &'a Topics, server: &Terms) -> Vec<&'a str> {
+        let is_needed = self.knowledge == Knowledge::Nothing || self.asks_server_first(topics, server);
+        if is_needed { topics.two_way_filters().collect() } else { Vec::new() }
+    }
+
+    /// The own broker has this retained message, which was published `at` that time.
+    pub fn on_retained(&mut self, topics: &Topics, terms: [&Terms; 2], at: UnixMillis, mut message: Publish) {
+        let [own, server] = terms;
+        let Some(remote) = topics.name_there(Side::Local, &message.topic) else { return };
+        let route = Route::take(&mut message);
+        let is_brought = server.url_names.iter().chain([&server.name]).any(|name| route.comes_from(name));
+        let from = match is_brought {
+            true if !route.had_other_topic(&remote) => Side::Remote,
+            false if route.allows(&own.name, &server.name) => Side::Local,
+            _ => return,
+        };
+        if self.knowledge == Knowledge::Nothing {
+            self.conflicts.recall(from, &message.topic, &remote, &message.payload);
+        }
+        if from == Side::Local && self.asks_server_first(topics, server) {
+            self.own_values.add(&remote, &message.payload, at < self.carried_until);
+        }
+    }
+}
+
+impl Splice<'_> {
+    /// With MQTT 3.1.1, each SUBSCRIBE brings the retained messages. A session has its subscriptions until they are due.
+    pub(super) fn subscribes_to_copy(&self, side: Side) -> bool {
+        let terms = &self.terms[side as usize];
+        terms.version == Version::V311 && terms.had_session
+    }
+
+    pub(super) fn tick_conflicts(&mut self, lags: bool) {
+        let mut is_stalled = self.history.trial.is_running();
+        for flow in &mut self.flows {
+            let counted = std::mem::replace(&mut flow.count_at_tick, flow.count);
+            is_stalled |= flow.sent.values().any(|it| it.number <= counted);
+        }
+        let dequeued = self.history.dequeued[Side::Remote as usize];
+        let is_receiving = std::mem::replace(&mut self.dequeued_at_tick, dequeued) != dequeued;
+        let lags = lags || self.history.knowledge == Knowledge::Recalled;
+        self.history.conflicts.tick(Delays { is_stalled, lags, is_receiving });
+    }
+
+    pub(super) fn tick_copy(&mut self, lags: bool, out: &mut Outputs<'_>) {
+        // A copy before the repairs would decide the conflicts otherwise.
+        let is_sending = self.flows.iter().any(|flow| !flow.sent.is_empty()) || self.history.conflicts.are_open();
+        let was_receiving = self.copy.is_receiving();
+        let asked = self.copy.tick(Load { is_subscribing: !self.are_settled(), is_sending, lags });
+        if was_receiving && !self.copy.is_receiving() {
+            self.own_values = None;
+        } else if let Some(own_values) = &mut self.own_values {
+            own_values.is_asked = self.copy.is_receiving();
+        }
+        // Rookery applies No Local to stored messages too.
+        let seeks_conflicts = self.history.knowledge == Knowledge::Recalled
+            && self.terms[Side::Remote as usize].is_rookery
+            && self.copy.is_receiving();
+        for (side, wants_own) in Side::BOTH.into_iter().zip([self.copy.is_restoring(), seeks_conflicts]) {
+            let had_no_local = std::mem::replace(&mut self.subscriptions[side as usize].no_local, !wants_own);
+            if asked == Some(side)
+                && (self.terms[side as usize].version == Version::V5 || self.subscribes_to_copy(side))
+            {
+                self.subscribe(side, RetainHandling::Always, out);
+            } else if !wants_own && !had_no_local {
+                self.subscribe(side, RetainHandling::Never, out);
+            }
+        }
+        if self.copy.is_done() {
+            self.copied = <_>::default();
+            self.has_copied = true;
+            self.history.copy_failures = 0;
+            self.history.has_lost_session = false;
+            self.history.knowledge = Knowledge::Complete;
+        }
+    }
+
+    /// Whether a message of the own broker goes back to the other one, which has lost it.
+    pub(super) fn is_restored(&mut self, message: &Publish, route: &Route) -> bool {
+        message.retain
+            && route.comes_from(&self.terms[Side::Remote as usize].name)
+            && self
+                .topics
+                .twin(&message.topic)
+                .is_some_and(|twin| !route.had_other_topic(&twin) && self.copy.restores(&twin))
+    }
+
+    /// The other broker has sent a message that must not pass again.
+    pub(super) fn note_looped(&mut self, message: &Publish, route: &Route) {
+        if message.retain
+            && self.history.knowledge == Knowledge::Recalled
+            && route.comes_from(&self.terms[Side::Local as usize].name)
+            && let Some(local) = self.topics.name_there(Side::Remote, &message.topic)
+        {
+            self.history.conflicts.note_stored(&local, &message.topic, &message.payload);
+        }
+    }
+
+    /// A retained message passes. It has the topic `source_topic` at `from`, and is adapted to the other side.
+    pub(super) fn note_retained(&mut self, from: Side, source_topic: &str, message: &Publish) {
+        let Publish { topic, payload, .. } = message;
+        if from == Side::Remote {
+            self.history.conflicts.note(from, topic, source_topic, payload);
+            return;
+        }
+        self.history.conflicts.note(from, source_topic, topic, payload);
+        if let Some(own_values) = &mut self.own_values {
+            // Once the server has sent its stored message, any further one is new.
+            own_values.add(topic, payload, self.copy.is_present(topic));
+        }
+    }
+}
