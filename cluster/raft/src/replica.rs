@@ -23,7 +23,7 @@ use rookery_base::blocking::blocking_io;
 use rookery_base::consensus::{GroupStatus, ProposeError, SnapshotFiles};
 use rookery_base::disk::SharedDisk;
 use rookery_base::ids::{GroupId, LogIndex, NodeId};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use crate::config::{GroupConfig, InitError, StartError};
 use crate::log_sizes::LogSizes;
@@ -49,6 +49,7 @@ pub(crate) struct Replica {
     peers: Peers,
     signals: Arc<Signals>,
     node_heartbeats: Arc<NodeHeartbeats>,
+    hand_overs: watch::Sender<()>,
 }
 
 /// Where a replica stands.
@@ -109,12 +110,13 @@ impl Replica {
             (Machine::new(group, config.machine, file, signals.clone(), sizes), Store::new(config.log.clone()));
         let (clock, log, progress) = (node_heartbeats.clock().clone(), config.log, store.progress());
         let network = Network { me, group, peers: peers.clone(), clock, log, progress, signals: signals.clone() };
+        let hand_overs = store.hand_overs();
         let raft = Raft::new(me.0, openraft, network, store, machine).await;
         let raft = raft.map_err(|error| {
             let why = signals.stopped.lock().clone().unwrap_or_else(|| error.to_string());
             StartError::Replica { group, why }
         })?;
-        Ok(Self { me, group, raft, files: config.files, peers, signals, node_heartbeats })
+        Ok(Self { me, group, raft, files: config.files, peers, signals, node_heartbeats, hand_overs })
     }
 
     /// Asks for snapshots and purges the log when the state machine says so. Tells `node_heartbeats` when the role of

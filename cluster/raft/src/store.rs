@@ -27,6 +27,7 @@ pub(crate) struct Store {
     log: Arc<dyn GroupLog>,
     appended: watch::Sender<u64>,
     committed: watch::Sender<u64>,
+    hand_overs: watch::Sender<()>,
 }
 
 /// How far a log has come.
@@ -36,16 +37,27 @@ pub(crate) struct Progress {
     pub(crate) appended: watch::Receiver<u64>,
     /// The index of the last entry that was committed since the replica started.
     pub(crate) committed: watch::Receiver<u64>,
+    /// Changes when the leader hands its group over. No entry is committed until the successor has them all.
+    pub(crate) hand_overs: watch::Receiver<()>,
 }
 
 impl Store {
     pub(crate) fn new(log: Arc<dyn GroupLog>) -> Self {
         let appended = watch::Sender::new(log.state().last.map_or(0, |last| last.0));
-        Self { log, appended, committed: watch::Sender::new(0) }
+        Self { log, appended, committed: watch::Sender::new(0), hand_overs: watch::Sender::new(()) }
     }
 
     pub(crate) fn progress(&self) -> Progress {
-        Progress { appended: self.appended.subscribe(), committed: self.committed.subscribe() }
+        Progress {
+            appended: self.appended.subscribe(),
+            committed: self.committed.subscribe(),
+            hand_overs: self.hand_overs.subscribe(),
+        }
+    }
+
+    /// See [`Progress::hand_overs`].
+    pub(crate) fn hand_overs(&self) -> watch::Sender<()> {
+        self.hand_overs.clone()
     }
 
     fn read(&self, from: u64, to: u64) -> io::Result<Vec<Entry>> {

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::store::Progress;
@@ -39,11 +40,19 @@ pub(super) fn is_spare(log: &Progress, last: u64, bytes: usize) -> bool {
     (1..SMALL_BYTES).contains(&bytes) && last <= *log.committed.borrow()
 }
 
-/// Returns when a commit takes longer than `limit`, or the log is closed.
+/// Returns when a commit takes longer than `limit`, the leader hands its group over, or the log is closed.
 pub(super) async fn until_needed(log: &mut Progress, limit: Duration) {
-    let mut committed = *log.committed.borrow();
-    while let Ok(last) = log.appended.wait_for(|last| *last > committed).await.map(|last| *last) {
-        match timeout(limit, log.committed.wait_for(|index| *index >= last)).await {
+    tokio::select! {
+        biased;
+        _ = log.hand_overs.changed() => {}
+        () = until_late(&mut log.appended, &mut log.committed, limit) => {}
+    }
+}
+
+async fn until_late(appended: &mut watch::Receiver<u64>, commits: &mut watch::Receiver<u64>, limit: Duration) {
+    let mut committed = *commits.borrow();
+    while let Ok(last) = appended.wait_for(|last| *last > committed).await.map(|last| *last) {
+        match timeout(limit, commits.wait_for(|index| *index >= last)).await {
             Ok(Ok(index)) => committed = *index,
             _ => return,
         }

@@ -42,6 +42,7 @@ struct Leader {
     requests: mpsc::Sender<AppendRequest>,
     appended: watch::Sender<u64>,
     committed: watch::Sender<u64>,
+    hand_overs: watch::Sender<()>,
     unanswered: Unanswered,
     answers: BoxStream<'static, Sent<AppendResult>>,
 }
@@ -54,9 +55,10 @@ impl Leader {
     fn lingering(pace: Pace, linger: Duration) -> Self {
         let ((requests, made), unanswered) = (mpsc::channel(100), Unanswered::default());
         let (appended, committed) = (watch::Sender::new(0), watch::Sender::new(0));
-        let log = Progress { appended: appended.subscribe(), committed: committed.subscribe() };
+        let (hand_overs, handed) = watch::channel(());
+        let log = Progress { appended: appended.subscribe(), committed: committed.subscribe(), hand_overs: handed };
         let answers = send((pace, unanswered.clone()), ReceiverStream::new(made), log, linger);
-        Self { requests, appended, committed, unanswered, answers }
+        Self { requests, appended, committed, hand_overs, unanswered, answers }
     }
 
     /// The follower confirms entry 1, of so many bytes, when the log is committed up to `committed`.
@@ -182,6 +184,15 @@ async fn a_spare_follower_takes_over_when_a_commit_is_late() {
     leader.committed.send_replace(2);
     leader.request(3..=3, 10);
     assert_eq!(leader.in_flight(), [(2, 1)], "it is no longer spare");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_spare_follower_gets_its_entries_when_the_leader_hands_over() {
+    let mut leader = Leader::lingering(NEAR, LINGER).with_second_entry(10, 1);
+    leader.committed.send_replace(2);
+    assert_eq!(leader.in_flight(), []);
+    leader.hand_overs.send_replace(());
+    assert_eq!(leader.in_flight(), [(1, 1)]);
 }
 
 #[test]
