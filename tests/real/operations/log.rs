@@ -23,6 +23,7 @@ async fn logged(cluster: &Running, nodes: &[u64], words: &str) {
 async fn a_dead_node_is_logged_when_it_goes_and_when_it_is_back() {
     let mut cluster = three().await;
     let started = [lines(&cluster, 1).len(), lines(&cluster, 2).len()];
+    cluster.kill_watchdog(3);
     cluster.kill(3).await.expect("dies");
     // Until then, the others have tried many times to reach the dead node.
     logged(&cluster, &[1, 2], "the lease of node node-3 expired").await;

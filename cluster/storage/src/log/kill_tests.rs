@@ -126,13 +126,15 @@ impl Promised {
 }
 
 fn survives(kind: &str, act: impl FnOnce(&Path, &mut Promised)) {
-    let dir = std::env::temp_dir().join(format!("rookery-kill-{}", std::process::id())).join(kind);
-    let _ = std::fs::remove_dir_all(&dir);
+    // A log's mark is beside its folder.
+    let root = std::env::temp_dir().join(format!("rookery-kill-{}-{}", std::process::id(), kind.replace('/', "-")));
+    let dir = root.join(kind);
+    let _ = std::fs::remove_dir_all(&root);
     std::fs::create_dir_all(&dir).unwrap();
     let mut promised = Promised::default();
     act(&dir, &mut promised);
     assert!(promised.end > 100 && promised.vote > 0);
-    std::fs::remove_dir_all(&dir).unwrap();
+    std::fs::remove_dir_all(&root).unwrap();
 }
 
 fn kills(dir: &Path, promised: &mut Promised) {
