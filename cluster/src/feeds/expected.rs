@@ -1,5 +1,6 @@
-//! PURE. The subscriptions that a shard's leader expects. It tells all nodes their filters while it commits them, which
-//! saves a SUBACK one round trip ([why this is safe](../../../docs/internals/feeds.md#early-filters)).
+//! PURE. Tracks subscriptions that a shard is about to commit. The leader sends their filters to all nodes during the
+//! commit, so the SUBACK comes one round trip sooner
+//! ([why this is safe](../../../docs/internals/feeds.md#early-filters)).
 //!
 //! An expectation may be dropped at any time. Its SUBACK then waits until all nodes have the committed version.
 
@@ -49,7 +50,7 @@ struct Told {
 }
 
 impl Expectations {
-    /// The node drops the early filters of its last link, so what it has confirmed there no longer holds.
+    /// Drops all expectations: a node that reconnects discards its early filters, even those that it has confirmed.
     pub(super) fn begin_link(&mut self, link: LinkId, node: Incarnation) {
         self.pending.clear();
         self.links.insert(link, Told { node, ..Told::default() });

@@ -274,7 +274,10 @@ impl Link {
             }
             Reply::Announced(ticket, announced) => {
                 let waiting = self.state.lock().expecting.remove(&ticket);
-                waiting.into_iter().zip([announced]).for_each(|(waiting, announced)| drop(waiting.send(announced)));
+                if let Some(waiting) = waiting {
+                    // The subscriber may have stopped waiting.
+                    let _ = waiting.send(announced);
+                }
             }
             Reply::Jobs(jobs) => self.pass_jobs(jobs.into_iter()),
             Reply::JobsWithTerms(jobs) => {

@@ -1,4 +1,4 @@
-//! Tells the other nodes that a node's process has ended, so that they need not wait for its lease (R2).
+//! Reports a crashed node to its peers, so that they can take over before its lease expires (R2).
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -136,8 +136,8 @@ pub fn will_key(client: &str) -> u32 {
     (name_hash(client) as u32 & !1).max(2)
 }
 
-/// Whether a share key is a [`will_key`]; the others are odd. Jobs with such a key stay in order. They are tied to a
-/// consumer only while it has one of them unacknowledged, so a hung consumer does not block other clients' wills.
+/// Whether a share key is a [`will_key`]; the others are odd. Jobs with such a key stay in order. The key stays with
+/// a consumer only until it has acknowledged these jobs. So a hung consumer does not block other clients' wills.
 pub fn is_will_key(key: u32) -> bool {
     key > 0 && key.is_multiple_of(2)
 }

@@ -30,7 +30,7 @@ enum Request<'a> {
     Publish(Message),
 }
 
-/// Each request with its connection, its position, and that of its end.
+/// Lists each request with its connection, and the positions in the history at which it began and ended.
 fn requests<'a>(facts: &Facts<'a>) -> Vec<(Conn, Request<'a>, usize, usize)> {
     let (mut open, mut ended) = (BTreeMap::new(), Vec::new());
     for (position, event) in facts.events() {

@@ -111,7 +111,8 @@ impl Conflicts {
         self.compare(from, local, key, value);
     }
 
-    /// The own broker has this value from `from`. Another node may have passed it on just before this one took over.
+    /// Records a retained value of the local broker, written at the side `from`. The node that ran the link before may
+    /// have forwarded it just before the link moved here.
     pub fn recall(&mut self, from: Side, local: &str, remote: &str, payload: &[u8]) {
         self.remember(from, key_of(local, remote), value_of(payload));
     }

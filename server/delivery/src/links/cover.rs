@@ -1,4 +1,4 @@
-//! Replaces filters that overlap in part by one that covers them. PURE.
+//! Replaces partly overlapping filters with a single wider filter. PURE.
 //!
 //! A server may send a copy of a message for each matching filter. Without Subscription Identifiers, a link cannot tell
 //! such a copy from a second message. So it subscribes to a wider filter, and leaves out what no rule matches.

@@ -29,7 +29,7 @@ pub struct OwnValues {
 }
 
 impl OwnValues {
-    /// `is_carried`: the server has got this value earlier, so another value there is newer.
+    /// `is_carried` means that the server has already received this value. If it now has a different one, that is newer.
     pub fn add(&mut self, topic: &str, payload: &[u8], is_carried: bool) {
         let key = name_hash(topic);
         if payload.is_empty() {

@@ -24,7 +24,7 @@ struct Wanted {
     qos: QoS,
     /// Set if the server may send a message once more for another filter.
     id: Option<u32>,
-    /// The filters that this one replaces, if it is a wider one. See [`cover`].
+    /// For a covering filter, the overlapping filters that it replaces. See [`cover`].
     parts: Vec<Wanted>,
 }
 
