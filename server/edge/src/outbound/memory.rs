@@ -56,9 +56,14 @@ impl BodyMemory {
         if self.is_empty() {
             self.bytes.grow(most.min(self.quarter)).await;
         }
-        if size > self.quarter && self.turn.amount() == 0 {
+        while size > self.quarter && self.turn.amount() == 0 {
             self.turn.grow(1).await;
-            self.growth = Some(self.headroom.reserve(most).await);
+            self.growth = self.headroom.try_reserve(most);
+            if self.growth.is_none() {
+                // A smaller body may fit meanwhile. Nor does a body keep free memory while it waits for the turn.
+                self.turn.set(0);
+                drop(self.headroom.reserve(most).await);
+            }
         }
     }
 
@@ -104,5 +109,19 @@ mod tests {
         let budget = BodyBudget::new(Limits { node: 80, ..Limits::NONE }, Headroom::new(1000, || Some(900)));
         let begins = |size| budget.memory(Holder::NODE).reserve(size, size).now_or_never().is_some();
         assert_eq!([20, 100, 101].map(begins), [true, true, false]);
+    }
+
+    #[tokio::test]
+    async fn a_body_that_waits_for_free_memory_leaves_the_turn_to_others() {
+        let headroom = Headroom::new(1000, || Some(0));
+        let other_work = headroom.try_reserve(900);
+        let budget = BodyBudget::new(Limits { node: 80, ..Limits::NONE }, headroom);
+        let [mut huge, mut large] = [1, 2].map(|id| budget.memory(Holder::account(AccountId(id))));
+        let mut waiting = Box::pin(huge.reserve(500, 500));
+        assert!(waiting.as_mut().now_or_never().is_none());
+        assert!(large.reserve(50, 50).now_or_never().is_some());
+        drop((other_work, large));
+        waiting.await;
+        assert!(huge.turn.amount() == 1 && huge.growth.is_some());
     }
 }
