@@ -23,7 +23,7 @@ use crate::mqtt::session::{Delivery, Message};
 
 /// Workers report the figures of a broker until this long after the last request. Several ticks.
 const WATCHED_FOR: Duration = Duration::from_secs(2);
-/// All workers have reported after this time, unless one is stuck.
+/// All workers and shards have reported after this time, unless one is stuck.
 const REPORTED_WITHIN: Duration = Duration::from_millis(500);
 
 /// Figures that the node knows, and its workers do not.
@@ -69,6 +69,8 @@ pub struct Overview {
     load: Load,
     /// The sums of all live nodes, if each has responded.
     totals: Option<Counters>,
+    /// The sessions without a connection in the whole cluster, once they are counted. They belong to no node.
+    pub offline: Option<u64>,
 }
 
 /// The requested brokers.
@@ -82,6 +84,7 @@ struct Watch {
     reports: BTreeMap<WorkerId, Figures>,
     load: Load,
     totals: Option<Counters>,
+    offline: Option<u64>,
     /// When the other nodes are asked next.
     totals_due: Moment,
 }
@@ -134,7 +137,12 @@ impl Watched {
     /// See [`Bulletin::overview`].
     pub fn overview(&self, broker: BrokerId) -> Overview {
         let Some(watch) = self.0.get(&broker) else { return Overview::default() };
-        Overview { figures: sum(&watch.reports), load: watch.load.clone(), totals: watch.totals }
+        Overview {
+            figures: sum(&watch.reports),
+            load: watch.load.clone(),
+            totals: watch.totals,
+            offline: watch.offline,
+        }
     }
 
     /// The brokers whose totals of all nodes are due, sorted. They are due again after `every`.
@@ -147,10 +155,11 @@ impl Watched {
         due
     }
 
-    /// Stores the sums of all nodes' counters. `None`: a node has not responded.
-    pub fn set_totals(&mut self, broker: BrokerId, totals: Option<Counters>) {
+    /// Stores the sums of all nodes' counters, and the number of offline sessions. `None`: a node has not responded.
+    pub fn set_totals(&mut self, broker: BrokerId, totals: Option<Counters>, offline: u64) {
         if let Some(watch) = self.0.get_mut(&broker) {
             watch.totals = totals;
+            watch.offline = Some(offline);
         }
     }
 }
@@ -172,7 +181,8 @@ impl Core {
         }
         let Some(mut bulletin) = self.system.bulletin.take() else { return };
         let broker = self.tenants[tenant].broker();
-        let wait = if bulletin.workers() > 1 { REPORTED_WITHIN } else { Duration::ZERO };
+        let lacks_reports = bulletin.workers() > 1 || bulletin.overview(broker).offline.is_none();
+        let wait = if lacks_reports { REPORTED_WITHIN } else { Duration::ZERO };
         let schedule = Schedule { ready: now + wait, next: now + bulletin.interval() };
         self.system.schedules.entry(broker).or_insert(schedule);
         bulletin.watch(broker, now + WATCHED_FOR);
@@ -268,7 +278,7 @@ impl Core {
 /// All topics with their current values.
 fn values(broker: BrokerId, bulletin: &dyn Bulletin) -> Vec<(String, String)> {
     let facts = bulletin.facts(broker);
-    let Overview { figures, load, totals } = bulletin.overview(broker);
+    let Overview { figures, load, totals, offline } = bulletin.overview(broker);
     let Figures { counts, connected, subscriptions, shared_subscriptions } = figures;
     let own = [
         ("version", concat!("rookery version ", env!("CARGO_PKG_VERSION")).to_owned()),
@@ -276,10 +286,6 @@ fn values(broker: BrokerId, bulletin: &dyn Bulletin) -> Vec<(String, String)> {
         ("clients/connected", connected.to_string()),
         ("clients/active", connected.to_string()),
         ("clients/maximum", load.peak.max(connected).to_string()),
-        // Sessions without a connection are in shards, and belong to no node.
-        ("clients/disconnected", "0".to_owned()),
-        ("clients/inactive", "0".to_owned()),
-        ("clients/total", connected.to_string()),
         ("subscriptions/count", subscriptions.to_string()),
         ("shared_subscriptions/count", shared_subscriptions.to_string()),
         ("retained messages/count", facts.retained.to_string()),
@@ -308,8 +314,12 @@ fn values(broker: BrokerId, bulletin: &dyn Bulletin) -> Vec<(String, String)> {
     }
     all.extend(cluster.into_iter().map(|(name, value)| (named("cluster", name), value)));
     all.extend(load.values().into_iter().map(|(name, value)| (named("broker/load", &name), value)));
+    let Some(offline) = offline else { return all };
+    let clients = [("disconnected", offline), ("inactive", offline), ("total", offline + connected)];
+    all.extend(clients.map(|(name, value)| (named("broker/clients", name), value.to_string())));
     if let Some(totals) = totals {
         let sums = [
+            ("clients/total", totals.connections + offline),
             ("clients/connected", totals.connections),
             ("messages/received", totals.received),
             ("messages/sent", totals.sent),

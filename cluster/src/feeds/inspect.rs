@@ -166,17 +166,21 @@ impl Feeds {
             }
             ClientsAsked::Traffic(_) => ClientsFound::default(),
         };
+        self.answering().map(|(_, replica)| answer(replica)).collect()
+    }
+
+    /// The number of the broker's offline sessions in each shard for which [`Feeds::clients`] answers.
+    pub fn offline_sessions(&self, broker: BrokerId) -> impl Iterator<Item = (GroupId, u64)> {
+        self.answering().map(move |(shard, replica)| (shard, replica.read(|state| state.count_away(broker))))
+    }
+
+    fn answering(&self) -> impl Iterator<Item = (GroupId, Replica)> {
+        let config = &self.0.config;
         let answers_for = |shard: &&GroupId| {
             let status = config.consensus.status(**shard);
             status.leads || status.leader.is_none()
         };
-        config
-            .shards
-            .iter()
-            .filter(answers_for)
-            .filter_map(|shard| config.sources.replica(*shard))
-            .map(answer)
-            .collect()
+        config.shards.iter().filter(answers_for).filter_map(|shard| Some((*shard, config.sources.replica(*shard)?)))
     }
 
     /// Reads dropped messages from a shard's store, as far as it still has them. Answered by [`FeedEvent::Reports`].

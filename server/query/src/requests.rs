@@ -171,3 +171,14 @@ impl Numbered for CopyPinnedMessages {
     const DEADLINE: Duration = SLOW;
     type Response = Result<MessagesPart, PinError>;
 }
+
+/// How many offline sessions these brokers have in each shard that the node leads. Counts of 0 are left out. All replicas
+/// of a shard without a leader report it.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct OfflineSessions(pub Vec<BrokerId>);
+
+impl Numbered for OfflineSessions {
+    const NUMBER: u8 = 13;
+    const DEADLINE: Duration = PROMPT;
+    type Response = BTreeMap<(BrokerId, GroupId), u64>;
+}

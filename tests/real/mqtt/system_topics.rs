@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use rookery_broker::mqtt::codec::{QoS, ReasonCode};
-use rookery_edge::client::{Client, ClientError, Scheme};
+use rookery_edge::client::{Client, ClientError, Options, Scheme};
 
 use crate::harness::{Running, connect, next_message, refusal, three};
 
@@ -25,11 +25,20 @@ async fn issue(cluster: &Running, arguments: &[&str]) -> Vec<(String, String)> {
 async fn figures_are_for_those_whose_token_names_them() {
     let cluster = three().await;
     let named = issue(&cluster, &["--client-id", "watcher", "--subscribe", "$SYS/#"]).await;
+    let mut persistent = Vec::new();
+    for (client, token) in issue(&cluster, &["--number", "4"]).await {
+        let options = cluster.info().options(2, Scheme::Mqtt, &client, &token);
+        let options = Options { session_expiry: Some(600), ..options };
+        persistent.push(Client::connect(&options).await.expect("connects").0);
+    }
+    for client in persistent.split_off(1) {
+        client.disconnect().await.expect("disconnects");
+    }
     let mut watcher = connect(&cluster, 1, &named[0]).await;
     watcher.subscribe(&[("$SYS/#", QoS::AtMostOnce)]).await.expect("subscribes");
     let mut figures = BTreeMap::new();
-    let _elsewhere = connect(&cluster, 2, &issue(&cluster, &["--client-id", "far"]).await[0]).await;
-    while figures.get("$SYS/cluster/clients/connected").is_none_or(|count| count != "2")
+    let awaited = [("cluster/clients/connected", "2"), ("cluster/clients/total", "5"), ("broker/clients/total", "4")];
+    while awaited.iter().any(|(name, value)| figures.get(&format!("$SYS/{name}")).is_none_or(|it| it != value))
         || !figures.contains_key("$SYS/broker/load/bytes/sent/1min")
     {
         let (topic, value) = next_message(&mut watcher).await;
@@ -38,6 +47,7 @@ async fn figures_are_for_those_whose_token_names_them() {
     let figure = |name: &str| figures[&format!("$SYS/{name}")].as_str();
     assert_eq!(figure("broker/version"), concat!("rookery version ", env!("CARGO_PKG_VERSION")));
     assert_eq!((figure("broker/clients/connected"), figure("broker/subscriptions/count")), ("1", "1"));
+    assert_eq!((figure("broker/clients/disconnected"), figure("broker/clients/inactive")), ("3", "3"));
     assert!(figure("broker/load/bytes/sent/1min").parse::<f64>().is_ok());
     assert_eq!((figure("cluster/node"), figure("cluster/nodes/total")), ("1", "3"));
 

@@ -38,7 +38,9 @@ impl Bulletin for Board {
         self.watched.lock().unwrap().report(broker, worker, figures);
     }
     fn overview(&self, broker: BrokerId) -> Overview {
-        self.watched.lock().unwrap().overview(broker)
+        let mut overview = self.watched.lock().unwrap().overview(broker);
+        overview.offline = Some(5);
+        overview
     }
 }
 
@@ -109,8 +111,8 @@ fn a_subscriber_is_told_at_once_and_then_now_and_then() {
         ("version", concat!("rookery version ", env!("CARGO_PKG_VERSION"))),
         ("uptime", "7 seconds"),
         ("clients/connected", "2"),
-        ("clients/disconnected", "0"),
-        ("clients/total", "2"),
+        ("clients/disconnected", "5"),
+        ("clients/total", "7"),
         ("subscriptions/count", "1"),
         ("retained messages/count", "9"),
         ("messages/stored", "12"),
@@ -176,7 +178,7 @@ fn a_broker_is_told_its_own_figures_alone() {
     let a = w.watcher("a", "$SYS/#");
     let (told, _) = w.figures(a);
     assert_eq!(told["$SYS/broker/messages/received"], "0");
-    assert_eq!(told["$SYS/broker/clients/total"], "1");
+    assert_eq!(told["$SYS/broker/clients/total"], "6");
     assert_eq!(told["$SYS/broker/retained messages/count"], "9");
     assert_eq!(
         ["node", "nodes/live", "nodes/total"].map(|topic| told[&format!("$SYS/cluster/{topic}")].as_str()),

@@ -3,7 +3,7 @@
 use std::ops::Bound;
 
 use rookery_base::clock::UnixMillis;
-use rookery_base::ids::{BrokerId, Epoch, NodeId};
+use rookery_base::ids::{BrokerId, Epoch, NodeId, is_link_client_id, is_push_client_id};
 
 use super::durable::Session;
 use crate::worker_api::{
@@ -40,6 +40,26 @@ impl ShardState {
             }
         }
         ClientsFound { clients, up_to, ..ClientsFound::default() }
+    }
+
+    /// How many of the broker's sessions have no connection, without those of links and push subscriptions. It walks the
+    /// broker's claims, because sessions can be far more numerous.
+    pub fn count_away(&self, broker: BrokerId) -> u64 {
+        let sessions = u64::from(self.tally(broker).sessions);
+        if sessions == 0 {
+            return 0;
+        }
+        let key_of = |client: &str| ClaimKey { broker, client: client.into() };
+        let claims = self.records.range(key_of("")..).take_while(|(key, _)| key.broker == broker);
+        let served = claims.filter(|(key, record)| {
+            let claim = &record.held.claim;
+            let has_session = claim.session_expiry > 0 || !claim.clean_start && self.sessions.contains_key(*key);
+            has_session && !self.has_ended(claim.by.incarnation)
+        });
+        let internal = self.sessions.range(key_of("$")..key_of("%")).filter(|(key, _)| {
+            (is_link_client_id(&key.client) || is_push_client_id(&key.client)) && self.holder(key).is_none()
+        });
+        sessions.saturating_sub((served.count() + internal.count()) as u64)
     }
 
     /// A client's session as if it had no connection, with its subscriptions.

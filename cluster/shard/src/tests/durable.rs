@@ -371,6 +371,8 @@ proptest! {
             let copy = ShardState::restore(&state.snapshot()).expect("restores");
             prop_assert_eq!(&copy, state);
             prop_assert!(state.firing.keys().all(|(_, epoch)| !published.contains(epoch)));
+            let away = state.sessions.keys().filter(|key| state.holder(key).is_none());
+            prop_assert_eq!(state.count_away(key().broker), away.count() as u64);
             for (by, attached) in &state.attached {
                 prop_assert!(!state.has_ended(by.incarnation), "{by:?}");
                 let record = state.records.get(&attached.key).expect("a record");

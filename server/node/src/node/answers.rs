@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use rookery_base::blocking::spawn_blocking;
 use rookery_base::consensus::{Consensus as _, LogEnd};
-use rookery_base::ids::{CellId, GroupId};
+use rookery_base::ids::{BrokerId, CellId, GroupId};
 use rookery_cluster::control::await_everywhere;
 use rookery_cluster::feeds::{MessagesPart, PinError, PinId, Sources};
 use rookery_query::Handlers;
@@ -17,7 +17,7 @@ use rookery_query::backlogs::{
 use rookery_query::clients::HubCommand;
 use rookery_query::requests::{
     AwaitApplied, AwaitServing, ChangePin, CopyMetadata, CopyPinnedMessages, CopyPinnedOwners, CopyRetained, History,
-    HookStatus, IngestBacklog, LogEnds, Refusals, RetainedPart, SetQueue,
+    HookStatus, IngestBacklog, LogEnds, OfflineSessions, Refusals, RetainedPart, SetQueue,
 };
 use rookery_query::status::{IngestStatus, LinkStatus, NodeStatus, PushStatus};
 use rookery_shard::Part;
@@ -61,6 +61,7 @@ pub fn handlers(admin: &Arc<Admin>) -> Handlers {
         cells.get(cell)?.feeds.get()?.backlog_head(&backlog).await
     });
     table.add_numbered(cells, read_backlog);
+    table.add_numbered(cells, offline_sessions);
     table.add_numbered(cells, async |cells, cell, RemoveFromBacklog(removal)| {
         cells.get(cell)?.feeds.get()?.remove_from_backlog(removal).await
     });
@@ -174,4 +175,23 @@ async fn read_backlog(cells: Arc<Cells>, cell: CellId, asked: ReadBacklog) -> Op
     let services = cells.get(cell)?;
     let entries = services.feeds.get()?.read_backlog(&backlog, queue, positions, Amount { messages, bytes }).await?;
     Some(entries.iter().map(|entry| SeenEntry::of(entry, payload_bytes)).collect())
+}
+
+async fn offline_sessions(
+    cells: Arc<Cells>,
+    _: CellId,
+    OfflineSessions(brokers): OfflineSessions,
+) -> Option<BTreeMap<(BrokerId, GroupId), u64>> {
+    let count = move || {
+        let mut counts = BTreeMap::new();
+        for cell in cells.running() {
+            let Some(feeds) = cell.feeds.get() else { continue };
+            for &broker in &brokers {
+                let found = feeds.offline_sessions(broker).filter(|(_, count)| *count > 0);
+                counts.extend(found.map(|(shard, count)| ((broker, shard), count)));
+            }
+        }
+        counts
+    };
+    spawn_blocking(count).await.ok()
 }

@@ -1,8 +1,10 @@
-//! Adds up the counters of all nodes for `$SYS/cluster`, for the brokers that have a subscriber to `$SYS` on this node.
+//! Adds up the counters and the offline sessions of all nodes, for the brokers that have a subscriber to `$SYS` on this node.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rookery_base::ids::BrokerId;
+use rookery_query::requests::OfflineSessions;
 use rookery_shard::worker_api::{ClientsAsked, Counters, TrafficAsked};
 
 use super::admin::Admin;
@@ -27,15 +29,18 @@ pub async fn collect(admin: Arc<Admin>) {
 }
 
 async fn update(admin: &Admin, figures: &NodeFigures, brokers: &[BrokerId]) {
-    let nodes = figures.metadata.view().live_set().keys().copied().collect();
+    let nodes: Vec<_> = figures.metadata.view().live_set().keys().copied().collect();
     let asked = ClientsAsked::Traffic(TrafficAsked::Counters(Some(brokers.to_vec())));
-    let (found, silent) = admin.queries.clients(nodes, asked).await;
+    let offline = admin.queries.ask_all(nodes.clone(), OfflineSessions(brokers.to_vec()));
+    let ((found, silent), offline) = tokio::join!(admin.queries.clients(nodes, asked), offline);
+    let offline = BTreeMap::from_iter(offline.by_node.into_values().flatten());
     for broker in brokers {
         let mut totals = Counters::default();
         for (_, counters) in found.traffic.counters.iter().filter(|((of, _), _)| of == broker) {
             totals.add(counters);
         }
+        let offline = offline.iter().filter(|((of, _), _)| of == broker).map(|(_, count)| count).sum();
         // Without a node's counters, the totals would drop and then jump.
-        figures.watched.lock().set_totals(*broker, silent.is_empty().then_some(totals));
+        figures.watched.lock().set_totals(*broker, silent.is_empty().then_some(totals), offline);
     }
 }
