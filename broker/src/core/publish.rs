@@ -19,11 +19,12 @@ use super::keys::FOR_TICK;
 use super::read::{Fault, Taken};
 use super::routes::Blocked;
 use super::view::RETAINED_FULL;
-use super::{Attempt, ConnKey, Core, DropReason};
+use super::{Attempt, ConnKey, Core, DropReason, Principal};
 use crate::mqtt::codec::{
     Forwardable, MAX_PACKET, PacketId, PublishRef, QoS, ReasonCode, Sender, Version, decode_publish, split,
 };
 use crate::mqtt::session::hub::Forwarded;
+use crate::mqtt::session::internal::LINK_NOTES;
 use crate::mqtt::session::{Ending, Incoming, Message, allow, stamp};
 
 /// Refuses a repeated QoS 2 publish that may have been delivered before.
@@ -49,6 +50,10 @@ pub(super) fn refusal_for(client: &Client, why: Ending) -> Ending {
 
 fn forwarded(client: &Client) -> Forwarded {
     client.admitted().forwarded(client.session().is_link())
+}
+
+fn is_link_note(client: &Client, topic: &str) -> bool {
+    client.admitted().principal == Principal::Link && topic.starts_with(LINK_NOTES)
 }
 
 /// See [`allow::is_bridge_state`].
@@ -112,7 +117,7 @@ impl Core {
         }
         let Some(client) = self.clients.active(key) else { return Ok(Taken::Yes) };
         let asks = match &client.settings().hook {
-            Some(hook) => hook.selects(topic),
+            Some(hook) => hook.selects(topic) && !is_link_note(client, topic),
             // The hook was removed, and may yet decide about the client's earlier messages. They must come first.
             None => !self.held.is_empty() && self.held.has_of(&(client.broker(), client.id().clone())),
         };

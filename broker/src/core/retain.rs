@@ -30,6 +30,7 @@ use super::keys::{RouteIndex, TenantIndex};
 use super::routes::Waiter;
 use super::{ConnKey, Core, DropReason, Effect, Unkept};
 use crate::mqtt::codec::{QoS, ReasonCode};
+use crate::mqtt::session::internal::LINK_NOTES;
 use crate::mqtt::session::{Ending, Message};
 
 /// Maximum size of the properties of a deletion that may use the reserve of a disk, in bytes.
@@ -210,6 +211,8 @@ impl Core {
         };
         let expires = message.expiry.map(|seconds| UnixMillis(now.0.saturating_add(u64::from(seconds) * 1000)));
         let kept = (!body.is_empty()).then(|| body.freeze());
+        // A link has no packet identifier to spare for its note, and needs the note after a crash.
+        let durable = durable || kept.is_some() && message.topic.starts_with(LINK_NOTES);
         Ok(Some(Arc::new(Retained { time, by: None, topic: message.topic.into(), expires, message: kept, durable })))
     }
 
@@ -237,14 +240,13 @@ impl Core {
     pub(super) fn forward_retained(
         &mut self,
         now: Moment,
-        waiter: Waiter,
+        waiter: Option<Waiter>,
         tenant: TenantIndex,
         replica_routes: &ReplicaRoutes,
         delivered: &[RouteIndex],
         message: &Arc<Retained>,
     ) -> u16 {
         let broker = self.tenants[tenant].broker();
-        let waits = message.durable || matches!(waiter, Waiter::Will(_));
         let mut waiting = 0;
         for &route in &replica_routes.routes {
             if self.routes.is_stuck(route, now) {
@@ -252,7 +254,9 @@ impl Core {
                 continue;
             }
             let appended = self.routes.retain(route, broker, Arc::clone(message));
-            if waits && !delivered.contains(&route) {
+            if let Some(waiter) = waiter
+                && !delivered.contains(&route)
+            {
                 self.routes.await_appended(route, appended, waiter, false);
                 waiting += 1;
             }

@@ -72,7 +72,7 @@ impl Core {
         }
         match retained.zip(waiter) {
             Some(((replica_routes, retained), waiter)) => {
-                waiting + self.forward_retained(now, waiter, tenant, replica_routes, &routes, retained)
+                waiting + self.forward_retained(now, waits.then_some(waiter), tenant, replica_routes, &routes, retained)
             }
             None => waiting,
         }

@@ -304,10 +304,11 @@ impl Core {
         }
         let nobody =
             matches.receivers.is_empty() && matches.routes.is_empty() && plan.shards().is_empty() && members.is_empty();
+        let awaited = retained.filter(|_| message.qos != QoS::AtMostOnce);
         Ok(Published {
             reason: if nobody { ReasonCode::NO_MATCHING_SUBSCRIBERS } else { ReasonCode::SUCCESS },
             waiting,
-            confirmations: replica_routes.as_ref().map(ReplicaRoutes::needed).zip(retained.filter(|it| it.durable)),
+            confirmations: replica_routes.as_ref().map(ReplicaRoutes::needed).zip(awaited),
         })
     }
 }

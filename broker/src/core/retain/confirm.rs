@@ -80,7 +80,7 @@ impl Core {
                 let Poll::Ready(current) = self.current_record(tenant, &retained.topic) else { continue };
                 let (waiting, needed) = match current {
                     Some(retained) => {
-                        let waiter = Waiter::Publisher { conn: key, ack };
+                        let waiter = Some(Waiter::Publisher { conn: key, ack });
                         (
                             self.forward_retained(now, waiter, tenant, &replica_routes, &[], &retained),
                             replica_routes.needed(),

@@ -34,6 +34,10 @@ pub const VIA_OF: &str = "rookery-via-of";
 /// Names the push subscription that has given up on a message.
 pub const SUBSCRIPTION: &str = "rookery-subscription";
 
+/// Begins the topics of the retained messages that links write for themselves. No hook is asked about those, and
+/// they go to disk at once, although they have QoS 0.
+pub const LINK_NOTES: &str = "$link/conflicts/";
+
 /// Most links that one message may pass.
 const MAX_HOPS: usize = 8;
 /// The value of a [`VIA`] that counts as a hop, but names no broker.

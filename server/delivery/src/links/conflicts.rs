@@ -3,6 +3,9 @@
 //! The two messages cross, and each overwrites the other broker's value. The link cannot tell that from two writes
 //! that follow each other closely. In both cases it is right to send the own broker's value to the other broker, if that
 //! value came from there. So the other broker wins a conflict, and a false alarm only repeats a message.
+//!
+//! Each open conflict has a *note*, a retained message at the own broker. From it, the next node that runs the link learns of
+//! a conflict whose two messages have left their queues.
 
 use std::collections::BTreeMap;
 
@@ -69,6 +72,8 @@ pub struct Conflicts {
     open: BTreeMap<String, Conflict>,
     open_bytes: usize,
     due: Vec<String>,
+    /// The topics whose notes are outdated.
+    changed: Vec<String>,
     /// For how many seconds the other broker has been delivering its backlog. `None` once it has finished.
     catching_up: Option<u32>,
     /// Whether the other broker has sent a packet since the last tick, and none since the last write to it.
@@ -117,19 +122,43 @@ impl Conflicts {
         self.remember(from, key_of(local, remote), value_of(payload));
     }
 
-    /// The other broker has this value, which came by the link. If the own one's came by the link too, they are swapped.
-    pub fn note_stored(&mut self, local: &str, remote: &str, payload: &[u8]) {
-        self.compare(Side::Local, local, key_of(local, remote), value_of(payload));
+    /// The own broker has a note with this payload.
+    pub fn recall_note(&mut self, payload: &[u8]) {
+        let mut fields = str::from_utf8(payload).unwrap_or_default().splitn(3, ' ');
+        let numbers = [(); 2].map(|()| u64::from_str_radix(fields.next()?, 16).ok());
+        if let ([Some(key), Some(value)], Some(topic)) = (numbers, fields.next()) {
+            // The own broker's write may also have replaced a value that still waits in the other broker's queue.
+            self.remember(Side::Local, key, !value);
+            self.insert(topic, key, value);
+        }
+    }
+
+    /// The name and the payload of a note that the caller must write. An empty payload deletes it.
+    pub fn take_note(&mut self) -> Option<(u64, String)> {
+        let topic = self.changed.pop()?;
+        let payload = self.open.get(&topic).map(|it| format!("{:x} {:x} {topic}", it.key, it.value));
+        Some((name_hash(&topic), payload.unwrap_or_default()))
     }
 
     fn compare(&mut self, from: Side, local: &str, key: u64, value: u64) {
         let Some(opposite) = self.writes[from.other() as usize].get(&key).map(|it| it.value) else { return };
-        self.close(local);
-        if opposite != value && self.open_bytes < MAX_CONFLICT_BYTES {
-            let value = if from == Side::Remote { value } else { opposite };
-            self.open.insert(local.to_owned(), Conflict { key, value, seconds_left: SETTLE_SECONDS, attempts: 0 });
-            self.open_bytes += CONFLICT_BYTES + local.len();
+        if opposite == value {
+            self.close(local);
+        } else if self.insert(local, key, if from == Side::Remote { value } else { opposite }) {
+            self.changed.push(local.to_owned());
         }
+    }
+
+    /// Opens a conflict, or begins its wait again. Returns whether that changes its note.
+    fn insert(&mut self, topic: &str, key: u64, value: u64) -> bool {
+        if !self.open.contains_key(topic) {
+            if self.open_bytes >= MAX_CONFLICT_BYTES {
+                return false;
+            }
+            self.open_bytes += CONFLICT_BYTES + topic.len();
+        }
+        let conflict = Conflict { key, value, seconds_left: SETTLE_SECONDS, attempts: 0 };
+        self.open.insert(topic.to_owned(), conflict).is_none_or(|old| old.value != value)
     }
 
     fn remember(&mut self, from: Side, key: u64, value: u64) {
@@ -141,8 +170,9 @@ impl Conflicts {
     }
 
     fn close(&mut self, topic: &str) {
-        if self.open.remove(topic).is_some() {
+        if let Some((topic, _)) = self.open.remove_entry(topic) {
             self.open_bytes -= CONFLICT_BYTES + topic.len();
+            self.changed.push(topic);
         }
     }
 

@@ -6,17 +6,16 @@
 use std::collections::BTreeMap;
 
 use rookery_base::topics::overlap;
-use rookery_broker::mqtt::codec::Publish;
 
-use super::repeats::fingerprint;
 use super::splice::Terms;
 
 /// A wider filter counts as refused after so many connections have ended before its SUBACK.
 const MAX_FAILURES: u8 = 3;
 /// Most filters that [`possible`] finds.
 const MAX_POSSIBLE: usize = 256;
-/// So many messages must come once for each filter, before the link believes that no publisher has repeated them.
-const DOUBLED_MESSAGES: u8 = 2;
+/// Wider filters are *wasteful* once they have brought so many more unwanted messages than wanted ones. That is half of
+/// the queue that mosquitto gives a session.
+const MAX_SURPLUS: u32 = 500;
 
 /// The narrowest filter that covers two overlapping ones.
 pub fn join(one: &str, other: &str) -> String {
@@ -60,30 +59,19 @@ enum Answer {
     Refused,
 }
 
-/// Equal messages in a row, whose topic matches several filters.
-#[derive(Clone, Copy, Debug)]
-struct Run {
-    fingerprint: u64,
-    count: usize,
-    filters: usize,
-    has_grown: bool,
-}
-
 /// What a link has learned about its server.
 #[derive(Clone, Debug, Default)]
 pub struct Covers {
     answers: BTreeMap<String, Answer>,
-    run: Option<Run>,
-    /// How many messages have come once for each filter.
-    doubled: u8,
-    sends_once: bool,
+    /// See [`MAX_SURPLUS`].
+    surplus: u32,
 }
 
 impl Covers {
-    /// Whether the link subscribes to wider filters. These may bring far more messages. A server that accepts the bridge
-    /// bit is probably a mosquitto, which usually sends one copy, so it must first be seen to send several.
-    pub fn are_needed(&self, terms: &Terms) -> bool {
-        may_be_needed(terms) && (!terms.has_bridge_bit || self.doubled >= DOUBLED_MESSAGES)
+    /// Whether the link does without wider filters. A server that accepts the bridge bit is probably a mosquitto, which
+    /// usually sends one copy anyway.
+    pub fn are_given_up(&self, terms: &Terms) -> bool {
+        terms.has_bridge_bit && self.surplus >= MAX_SURPLUS
     }
 
     pub fn is_refused(&self, filter: &str) -> bool {
@@ -102,41 +90,10 @@ impl Covers {
         }
     }
 
-    /// Whether it is still unknown if the server sends a copy for each filter.
-    pub fn is_watching(&self) -> bool {
-        !self.sends_once && self.doubled < DOUBLED_MESSAGES
-    }
-
-    pub fn begin_connection(&mut self) {
-        self.run = None;
-    }
-
-    /// The server has sent a new message that matches so many subscriptions.
-    pub fn watch(&mut self, message: &Publish, filters: usize) {
-        let fingerprint = fingerprint(message);
-        if self.run.is_some_and(|run| run.fingerprint != fingerprint) {
-            self.end_run();
-        }
-        if filters > 1 {
-            let run = self.run.get_or_insert(Run { fingerprint, count: 0, filters, has_grown: true });
-            run.count += 1;
-            run.has_grown = true;
-        }
-    }
-
-    /// A second has passed.
-    pub fn tick(&mut self) {
-        if self.run.as_mut().is_some_and(|run| !std::mem::take(&mut run.has_grown)) {
-            self.end_run();
-        }
-    }
-
-    fn end_run(&mut self) {
-        if let Some(Run { count, filters, .. }) = self.run.take()
-            && self.is_watching()
-        {
-            self.sends_once = !count.is_multiple_of(filters);
-            self.doubled += u8::from(count == filters);
+    /// A wider filter has brought a message.
+    pub fn on_message(&mut self, is_wanted: bool) {
+        if self.surplus < MAX_SURPLUS {
+            self.surplus = if is_wanted { self.surplus.saturating_sub(1) } else { self.surplus + 1 };
         }
     }
 }
@@ -152,20 +109,6 @@ mod tests {
     use rookery_base::topics::{ParsedFilter, covers, validate_filter};
 
     use super::*;
-    use crate::links::splice::tests::terms;
-
-    #[test]
-    fn a_server_with_the_bridge_bit_gets_wider_filters_only_if_it_doubles_messages() {
-        let server = Terms { has_subscription_ids: false, has_bridge_bit: true, ..terms("b") };
-        for (payloads, are_needed) in [("aabb", true), ("aaaabbcc", true), ("aa", false), ("aabccdd", false)] {
-            let mut covers = Covers::default();
-            for payload in payloads.bytes() {
-                covers.watch(&Publish { payload: vec![payload].into(), ..Publish::default() }, 2);
-            }
-            (0..2).for_each(|_| covers.tick());
-            assert_eq!(covers.are_needed(&server), are_needed, "{payloads}");
-        }
-    }
 
     #[test]
     fn closed_connections_refuse_only_a_filter_that_was_never_granted() {

@@ -26,7 +26,7 @@ use tokio::time::{sleep, timeout};
 
 use super::dialect::{Dialect, is_unknown, may_be_unknown};
 use super::splice::Terms;
-use super::topics::Topics;
+use super::topics::{Topics, notes_of};
 use crate::context::Context;
 
 /// Most unfinished messages in each direction. With QoS 2 and round trips of 150 ms, that allows 50,000 a second.
@@ -152,6 +152,7 @@ impl Dialer {
         let settings =
             Settings { max_subscriptions: MAX_SUBSCRIPTIONS, ..self.settings(link, side)?.with_exemptions(&own) };
         let written = link.rules().filter_map(|rule| rule.destination_filter(side)).chain(link.state_topic(side));
+        let written = written.chain((side == Side::Local).then(|| notes_of(link) + "+"));
         let rights = TopicRules {
             publish: written.filter(|it| it.starts_with('$')).chain(["#".to_owned()]).collect(),
             subscribe: link.rules().filter_map(|rule| rule.source_filter(side)).collect(),

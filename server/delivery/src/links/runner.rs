@@ -80,12 +80,11 @@ pub async fn run(dialer: Arc<Dialer>, running: Arc<Running>, mut link: Arc<Link>
         let has_moved = before.broker_at(Side::Remote) != link.broker_at(Side::Remote)
             || link.server().is_some() && !link.has_remote_session_of(&before);
         if has_moved {
-            // The new destination may have a session from an earlier time.
-            history.is_stale = [true; 2];
+            history.on_other_server();
         }
         let incoming = |link: &Link| Vec::from_iter(link.rules().filter_map(|it| it.source_filter(Side::Remote)));
         history.has_new_filters |= incoming(&before) != incoming(&link);
-        if has_moved || !before.rules().eq(link.rules()) || before.options != link.options {
+        if !before.rules().eq(link.rules()) || before.options != link.options {
             history.carried_until = UnixMillis::default();
         }
         let serve = async {
@@ -245,8 +244,7 @@ impl Runner<'_> {
             )
         });
         if attempts.addresses.on_connected() {
-            attempts.history.is_stale = [true; 2];
-            attempts.history.carried_until = UnixMillis::default();
+            attempts.history.on_other_server();
         }
         self.read_retained([&local.terms, &remote.terms], attempts.history).await;
         let further_url = attempts.addresses.warning();
@@ -300,7 +298,7 @@ impl Runner<'_> {
         let read = async {
             for filter in history.filters_to_read(&self.topics, terms[Side::Remote as usize]) {
                 let each = |at, message| history.on_retained(&self.topics, terms, at, message);
-                if !self.dialer.each_retained(self.link.broker, filter, each).await {
+                if !self.dialer.each_retained(self.link.broker, &filter, each).await {
                     return false;
                 }
             }
@@ -432,8 +430,7 @@ impl Owner for Connected<'_> {
         if let Some(error) = splice.history.refusal.take().map(|error| runner.note_error(&error)) {
             tracing::warn!(%broker, %link, error, "a bridge cannot deliver a message");
         }
-        // With a clean session, nothing shows that the server has gone back to older retained messages.
-        if std::mem::take(&mut splice.history.is_in_step) && !runner.link.options.clean_session.is_at(Side::Remote) {
+        if std::mem::take(&mut splice.history.is_in_step) {
             let now = runner.dialer.context.clock.wall();
             splice.history.carried_until = UnixMillis(now.0.saturating_sub(CARRIED_WITHIN.as_millis() as u64));
         }

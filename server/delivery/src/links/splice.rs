@@ -20,13 +20,14 @@ use rookery_metadata::Side;
 use rookery_query::status::LinkCounts;
 use rookery_shard::worker_api::cut;
 
-use self::copies::{Knowledge, copies};
+use self::copies::copies;
 pub use self::messages::{Letter, Receipt};
 use self::messages::{Raw, Sent};
 use super::conflicts::Conflicts;
 use super::cover::Covers;
+use super::deletions::Deletions;
 use super::own_values::OwnValues;
-use super::repeats::{Echoes, Overlaps};
+use super::repeats::{Doubles, Echoes, Overlaps};
 use super::retained::{Order, RetainedCopy};
 use super::subscriptions::Subscriptions;
 use super::topics::Topics;
@@ -105,23 +106,28 @@ pub struct History {
     is_fresh: [bool; 2],
     /// Whether the other broker has lost the link's session since the last copy of retained messages.
     has_lost_session: bool,
+    /// Whether it has lost retained messages, and has not got all of them back yet.
+    has_lost_retained: bool,
     /// The other broker has got the retained messages that were published here before this time. 0 if that is unknown.
     pub carried_until: UnixMillis,
     /// Set when the other broker is known to have all but the latest messages. The caller then moves `carried_until`.
     pub is_in_step: bool,
     /// For the next pair of connections.
     own_values: OwnValues,
-    knowledge: Knowledge,
+    deletions: Deletions,
+    /// Whether this node knows the retained messages that have passed the link lately. Another node may have run it.
+    knows_writes: bool,
     echoes: Echoes,
     conflicts: Conflicts,
     covers: Covers,
+    doubles: Doubles,
     /// See [`RetainedCopy::new`].
     copy_failures: u32,
 }
 
 impl History {
     pub fn new(is_new: bool) -> Self {
-        Self { is_new, knowledge: if is_new { Knowledge::Complete } else { Knowledge::Nothing }, ..Self::default() }
+        Self { is_new, knows_writes: is_new, ..Self::default() }
     }
 
     /// The broker at `side` had no session for the link.
@@ -129,6 +135,9 @@ impl History {
         self.is_fresh[side as usize] = true;
         self.is_stale[side.other() as usize] = true;
         self.has_lost_session |= side == Side::Remote;
+        if side == Side::Local {
+            self.trial.forget_witness();
+        }
     }
 
     /// The link was changed, so the other broker may accept what it has rejected.
@@ -137,6 +146,13 @@ impl History {
         self.rejected = <_>::default();
         self.copy_failures = 0;
         self.covers = Covers::default();
+    }
+
+    /// The link may now reach another broker than before, which may have a session from an earlier time.
+    pub fn on_other_server(&mut self) {
+        self.is_stale = [true; 2];
+        self.carried_until = UnixMillis::default();
+        self.doubles = Doubles::default();
     }
 }
 
@@ -170,6 +186,7 @@ pub struct Splice<'a> {
     has_copied: bool,
     /// Set until a server that is asked first has sent its retained messages.
     own_values: Option<OwnValues>,
+    deletions: Deletions,
     /// The retained messages that a server of MQTT 3.1.1 sends back when the link copies from there.
     copied: Echoes,
     overlaps: Overlaps,
@@ -219,15 +236,13 @@ impl<'a> Splice<'a> {
         } else {
             history.conflicts = Conflicts::default();
         }
-        history.covers.begin_connection();
+        history.doubles.begin_connection();
         let server = &terms[Side::Remote as usize];
         let copies = copies(topics, server);
         let order = history.order(topics, server);
         let mut own_values = std::mem::take(&mut history.own_values);
         own_values.is_asked = order == Order::ServerAtOnce;
-        if history.knowledge != Knowledge::Complete {
-            history.knowledge = if copies && topics.is_two_way { Knowledge::Recalled } else { Knowledge::Complete };
-        }
+        history.knows_writes = true;
         let mut it = Self {
             topics,
             flows: Default::default(),
@@ -237,6 +252,7 @@ impl<'a> Splice<'a> {
             copy: RetainedCopy::new((copies && !history.trial.is_running()).then_some(order), history.copy_failures),
             has_copied: false,
             own_values: history.asks_server_first(topics, server).then_some(own_values),
+            deletions: std::mem::take(&mut history.deletions),
             copied: Echoes::default(),
             overlaps: Overlaps::default(),
             repairs: BTreeMap::new(),
@@ -329,11 +345,10 @@ impl<'a> Splice<'a> {
             self.tick_copy(lags, out);
         }
         self.history.is_in_step |= has_pong && self.has_copied && !lags;
-        if self.history.covers.is_watching() {
-            self.history.covers.tick();
-        }
+        self.history.doubles.tick();
+        self.write_notes(out);
         let server = &self.terms[Side::Remote as usize];
-        if self.subscriptions[Side::Remote as usize].lacks_covers && self.history.covers.are_needed(server) {
+        if self.history.covers.are_given_up(server) && self.subscriptions[Side::Remote as usize].has_covers() {
             self.history.has_new_filters = true;
             return Err(End::Restart);
         }

@@ -1,6 +1,6 @@
 //! The subscriptions of a link at one of its brokers. PURE.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rookery_base::topics::{ParsedFilter, covers, matches, overlap};
 use rookery_broker::mqtt::codec::{
@@ -45,7 +45,11 @@ pub struct Subscriptions {
     pub allowed: QoS,
     /// The option No Local of the next request.
     pub no_local: bool,
-    /// Whether filters overlap in part, and the server is trusted to send one copy all the same.
+    /// The wider filters of the rules. The session may have messages for one that the link no longer uses.
+    wider: Vec<String>,
+    /// The filters of rules that the broker has refused.
+    forbidden: BTreeSet<String>,
+    /// Whether the server may send a copy for each of several filters, without Subscription Identifiers.
     pub lacks_covers: bool,
     /// One for each wider filter.
     pub warnings: Vec<String>,
@@ -74,22 +78,24 @@ impl Subscriptions {
         let known = topics.former[side as usize].iter().chain(sources.iter().map(|it| &it.filter));
         let mut obsolete = Vec::from_iter(known.cloned());
         let mut lacks_covers = false;
+        let mut wider = Vec::new();
         let mut warnings = Vec::new();
         if cover::may_be_needed(terms) {
-            // Without former rules, the session can only have the wider filters of these.
             let widened = widened(&wanted);
+            wider.extend(widened.iter().filter(|it| it.is_cover()).map(|it| it.filter.clone()));
+            // Without former rules, the session can only have the wider filters of these.
             if topics.former[side as usize].is_empty() {
-                obsolete.extend(widened.iter().filter(|it| it.is_cover()).map(|it| it.filter.clone()));
+                obsolete.extend_from_slice(&wider);
             } else {
                 obsolete.extend(cover::possible(obsolete.clone()));
             }
-            if covers.are_needed(terms) {
+            let disjoint = widened.len();
+            if !covers.are_given_up(terms) {
                 let is_refused = |it: &Wanted| it.is_cover() && covers.is_refused(&it.filter);
                 warnings.extend(widened.iter().filter(|it| it.is_cover()).map(|it| it.warning(is_refused(it))));
                 wanted = widened.into_iter().flat_map(|it| if is_refused(&it) { it.parts } else { vec![it] }).collect();
-            } else {
-                lacks_covers = widened.len() < wanted.len();
             }
+            lacks_covers = disjoint < wanted.len();
         }
         Self {
             tolerates_refusal: wanted.len() > 1 || wanted.iter().any(Wanted::is_cover),
@@ -101,6 +107,8 @@ impl Subscriptions {
             version: terms.version,
             allowed: terms.max_qos,
             no_local: true,
+            wider,
+            forbidden: BTreeSet::new(),
             lacks_covers,
             warnings,
         }
@@ -124,6 +132,7 @@ impl Subscriptions {
             self.warnings.retain(|it| *it != wider.warning(false));
             self.warnings.push(wider.warning(true));
             self.wanted.extend(wider.parts);
+            self.lacks_covers = true;
         }
         self.request_from(first)
     }
@@ -160,12 +169,16 @@ impl Subscriptions {
 
     /// How many subscriptions match the topic.
     pub fn matching(&self, topic: &str) -> usize {
-        self.wanted.iter().filter(|it| matches(&it.filter, topic)).count()
+        self.wanted.iter().filter(|it| matches(&it.filter, topic) && !self.forbidden.contains(&it.filter)).count()
     }
 
     /// Whether a wider filter matches the topic.
     pub fn is_covered(&self, topic: &str) -> bool {
-        self.wanted.iter().any(|it| it.is_cover() && matches(&it.filter, topic))
+        self.wider.iter().any(|filter| matches(filter, topic))
+    }
+
+    pub fn has_covers(&self) -> bool {
+        self.wanted.iter().any(Wanted::is_cover)
     }
 
     /// Returns a warning if the link goes on without this subscription.
@@ -196,6 +209,7 @@ impl Subscriptions {
             self.refused_covers.push(wanted.filter.clone());
             return Ok(None);
         }
+        self.forbidden.insert(wanted.filter.clone());
         let what = format!("it refused the subscription to {:?}: {reason}", wanted.filter);
         if is_final && self.tolerates_refusal { Ok(Some(what)) } else { Err(what) }
     }
@@ -231,7 +245,7 @@ impl Wanted {
         let filter = &self.filter;
         if is_refused {
             format!(
-                "the other broker refuses {filter:?}, so a message that several rules within it match may arrive twice"
+                "the other broker refuses {filter:?}, so the first messages that several rules within it match may arrive twice"
             )
         } else {
             format!("incoming rules overlap, so the bridge subscribes to {filter:?} and discards what no rule matches")

@@ -2,6 +2,7 @@
 
 use rookery_base::topics::{matches, overlap};
 use rookery_broker::mqtt::codec::{Publish, QoS};
+use rookery_broker::mqtt::session::internal::LINK_NOTES;
 use rookery_metadata::{Link, LinkRule, Side};
 
 /// A rule, as seen from a broker whose messages it carries.
@@ -26,6 +27,15 @@ pub struct Topics {
     /// Whether the link may send a message to the other broker on a topic that it also receives from there.
     pub is_two_way: bool,
     pub copies_retained: bool,
+    /// Whether each connection to the other broker begins a new session.
+    pub has_clean_session: bool,
+    /// See [`notes_of`].
+    pub notes: String,
+}
+
+/// Begins the topics of the link's notes about [conflicts](super::conflicts).
+pub fn notes_of(link: &Link) -> String {
+    format!("{LINK_NOTES}{}/", link.id)
 }
 
 impl Topics {
@@ -36,6 +46,8 @@ impl Topics {
             former: Side::BOTH.map(|side| former(side).collect()),
             state: Side::BOTH.map(|side| link.state_topic(side)),
             copies_retained: link.options.copies_retained,
+            has_clean_session: link.options.clean_session.is_at(Side::Remote),
+            notes: notes_of(link),
             ..topics
         }
     }
@@ -77,7 +89,9 @@ impl Topics {
     fn rename(&self, from: Side, topic: &str) -> Option<(String, QoS)> {
         let mut matching = self.sources(from).iter().filter(|it| matches(&it.filter, topic));
         let first = matching.next()?;
-        Some((first.rule.rename(from, topic)?, matching.fold(first.qos, |qos, it| qos.max(it.qos))))
+        // The link has the right to write its notes, but the other broker's clients have not.
+        let name = first.rule.rename(from, topic).filter(|name| !name.starts_with(LINK_NOTES))?;
+        Some((name, matching.fold(first.qos, |qos, it| qos.max(it.qos))))
     }
 
     /// What a topic of `from` is called at the other side.
@@ -131,7 +145,7 @@ pub mod tests {
             };
             LinkRule { filter, direction, local_prefix, remote_prefix, qos: qos.parse().unwrap() }
         };
-        Topics::of_rules(&Vec::from_iter(rules.iter().map(rule)))
+        Topics { notes: LINK_NOTES.into(), ..Topics::of_rules(&Vec::from_iter(rules.iter().map(rule))) }
     }
 
     #[test]
@@ -145,6 +159,7 @@ pub mod tests {
             ("# out 2 here/", Side::Local, "here", None),
             ("# out 2 here/", Side::Local, "here/", None),
             ("# out 2 here/", Side::Remote, "a", None),
+            ("# in 2 _ far/", Side::Remote, "far/$link/conflicts/1/2", None),
             ("/# out 2 a b", Side::Local, "a/x", Some("b/x")),
             ("_ in 2 lamp $aws/things/lamp", Side::Remote, "$aws/things/lamp", Some("lamp")),
         ] {

@@ -5,11 +5,14 @@
 //!
 //! If an outage ended just before the witness, the witness would overtake a good message. So it waits until a *probe* has
 //! passed and the suspect has failed again. A probe is no witness itself: a server with full queues accepts it too.
+//!
+//! A witness that overtakes a message of its own topic stays in its queue. If that message then passes, the witness is sent
+//! again, so that the topic ends with its newest message.
 
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rookery_base::topics::name_hash;
 use rookery_broker::mqtt::codec::{PacketId, Publish, Version};
@@ -98,6 +101,8 @@ pub enum Verdict {
     Send,
     /// Neither send nor acknowledge it. A queued message comes again on the next connection.
     Skip,
+    /// Only acknowledge it. The server has got it as a witness.
+    Delivered,
     Reject(&'static str),
 }
 
@@ -123,6 +128,8 @@ pub struct Trial {
     suspects: BTreeMap<Key, Suspect>,
     /// The oldest unanswered message when the last connection failed.
     oldest: Option<Key>,
+    /// A witness that is still queued, until the server may have got another message of its topic.
+    kept_witness: Option<Key>,
     /// How often no witness has come. Each time, more messages qualify.
     fruitless_waits: u8,
     probes: Probes,
@@ -142,6 +149,8 @@ struct Connection {
     accepted: u32,
     idle_seconds: u32,
     has_witness: bool,
+    /// The topics of the messages that were skipped before the witness.
+    overtaken: BTreeSet<u64>,
     /// A witness has come, but so late that the suspect is tried again first.
     has_late_witness: bool,
     /// The number of the first message with a control character that the server may not have read yet, and its age in seconds.
@@ -204,6 +213,9 @@ impl Trial {
 
     /// `id`: `None` for a message that is sent with QoS 0. `number` counts the messages of the connection.
     pub fn judge(&mut self, id: Option<PacketId>, shape: Shape, has_control: bool, number: u64) -> Verdict {
+        if self.step != Step::Witness && self.kept_witness.take_if(|it| (Some(it.0), it.1) == (id, shape)).is_some() {
+            return Verdict::Delivered;
+        }
         if has_control && self.control_failures >= CONTROL_FAILURES {
             return Verdict::Reject("it has a control character, at which the server closes the connection");
         }
@@ -218,7 +230,12 @@ impl Trial {
                 let is_witness = !self.connection.has_witness && self.may_testify((id, shape));
                 self.connection.has_witness |= is_witness;
                 self.connection.has_late_witness |= is_witness && self.connection.idle_seconds >= WAIT_SECONDS;
+                self.connection.overtaken.extend((!self.connection.has_witness).then_some(shape.topic));
                 is_witness && !self.connection.has_late_witness
+            }
+            (Step::FullSpeed, Some(_)) => {
+                self.kept_witness.take_if(|(_, it)| it.topic == shape.topic);
+                true
             }
             _ => true,
         };
@@ -244,6 +261,21 @@ impl Trial {
         }
     }
 
+    /// The server has accepted a message that may arrive twice. Returns whether that message stays in its queue. Call it
+    /// after [`Trial::on_answer`].
+    pub fn keeps(&mut self, key @ (_, shape): Key) -> bool {
+        let has_overtaken = self.connection.overtaken.contains(&shape.topic);
+        if has_overtaken {
+            self.kept_witness = Some(key);
+        }
+        has_overtaken
+    }
+
+    /// The source has a new session, whose packet identifiers name other messages.
+    pub fn forget_witness(&mut self) {
+        self.kept_witness = None;
+    }
+
     /// The server has answered a message. Returns whether the next step needs a new connection.
     pub fn on_answer(&mut self, key @ (_, shape): Key, number: u64) -> bool {
         self.connection.accepted = self.connection.accepted.saturating_add(1);
@@ -254,6 +286,7 @@ impl Trial {
             self.topics.remove(&shape.topic);
         }
         self.suspects.remove(&key);
+        self.kept_witness.take_if(|(_, it)| it.topic == shape.topic);
         match self.step {
             Step::Witness => {
                 self.suspects.values_mut().for_each(|it| *it = Suspect { strikes: 0, has_witness: true });

@@ -8,7 +8,7 @@ use tokio::process::Command;
 
 use super::{cli, gets, publish, shows, subscribed};
 use crate::dev::Cluster;
-use crate::harness::{Talker, connect, credentials, free_address, listening, start, tool};
+use crate::harness::{Talker, connect, credentials, free_address, listening, next_message, start, tool};
 
 async fn mosquitto(at: SocketAddr) -> Talker {
     let it = Talker::start(Command::new("mosquitto").args(["-p", &at.port().to_string()]));
@@ -105,6 +105,45 @@ async fn mosquitto_wins_a_conflict_and_gets_back_its_retained_messages() {
     for topic in ["new/lamp", "old/lamp", "clean/lamp"] {
         gets(&mut subscribed(client_of(at).await, topic).await, topic, 2..3).await;
     }
+}
+
+#[tokio::test]
+#[ignore = "interop: needs mosquitto"]
+async fn a_conflict_and_a_deletion_at_mosquitto_outlast_a_crash_of_the_node() {
+    let (mut cluster, at) = (start(1).await, free_address());
+    let _server = mosquitto(at).await;
+    let retain = async |client: &mut Client, topic: &str, payload: &'static str| {
+        client.publish(topic, payload, QoS::AtLeastOnce, true).await.expect("is taken");
+    };
+    let both = format!("--direction both --to mqtt://{at}");
+    cli(&cluster, &format!("link create clean --filter clean/# {both} --copy-retained --clean-session both")).await;
+    cli(&cluster, &format!("link create lamp --filter lamp {both}")).await;
+    let mut here = subscribed(connect(&cluster, 1, &credentials(&cluster)[0]).await, "#").await;
+    let mut there = client_of(at).await;
+    for topic in ["clean/deleted", "clean/kept"] {
+        retain(&mut there, topic, "0").await;
+        while next_message(&mut here).await.0 != topic {}
+    }
+    cli(&cluster, "link pause clean").await;
+    cli(&cluster, "link pause lamp").await;
+    retain(&mut there, "clean/deleted", "").await;
+    // Retained messages are copied in the order of their topics.
+    retain(&mut here, "clean/last", "0").await;
+    retain(&mut here, "lamp", "1").await;
+    retain(&mut there, "lamp", "2").await;
+    let mut there = subscribed(there, "lamp").await;
+    gets(&mut there, "lamp", 2..3).await;
+    shows(&cluster, "lamp", "backlog", 1).await;
+    cli(&cluster, "link resume lamp").await;
+    gets(&mut there, "lamp", 1..2).await;
+    shows(&cluster, "lamp", "backlog", 0).await;
+    cluster.kill(1).await.expect("dies");
+    cluster.restart(1).await.expect("starts");
+
+    let mut watcher = subscribed(subscribed(client_of(at).await, "clean/deleted").await, "clean/last").await;
+    cli(&cluster, "link resume clean").await;
+    gets(&mut there, "lamp", 2..3).await;
+    gets(&mut watcher, "clean/last", 0..1).await;
 }
 
 /// Creates a link in both directions, and checks that messages pass once and in order.

@@ -10,17 +10,6 @@ use crate::links::conflicts::Delays;
 use crate::links::retained::{Load, Order};
 use crate::links::topics::Topics;
 
-/// What a node knows of the retained messages that have passed the link.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Knowledge {
-    /// Another node may have run the link.
-    #[default]
-    Nothing,
-    /// It has read them at the own broker. The next copy shows the conflicts that the other node has left unrepaired.
-    Recalled,
-    Complete,
-}
-
 /// With the bridge bit, the link cannot tell a server's stored messages from new ones.
 pub(super) fn copies(topics: &Topics, server: &Terms) -> bool {
     topics.copies_retained || server.has_bridge_bit
@@ -47,13 +36,17 @@ impl History {
     }
 
     /// The filters whose retained messages the caller reads at the own broker before the next [`Splice::begin`].
-    pub fn filters_to_read<'a>(&self, topics: &'a Topics, server: &Terms) -> Vec<&'a str> {
-        let is_needed = self.knowledge == Knowledge::Nothing || self.asks_server_first(topics, server);
-        if is_needed { topics.two_way_filters().collect() } else { Vec::new() }
+    pub fn filters_to_read(&self, topics: &Topics, server: &Terms) -> Vec<String> {
+        let notes = (topics.is_two_way && !self.knows_writes).then(|| format!("{}+", topics.notes));
+        let needs_values = !self.knows_writes || self.asks_server_first(topics, server);
+        notes.into_iter().chain(topics.two_way_filters().filter(|_| needs_values).map(str::to_owned)).collect()
     }
 
     /// The own broker has this retained message, which was published `at` that time.
     pub fn on_retained(&mut self, topics: &Topics, terms: [&Terms; 2], at: UnixMillis, mut message: Publish) {
+        if message.topic.starts_with(&topics.notes) {
+            return self.conflicts.recall_note(&message.payload);
+        }
         let [own, server] = terms;
         let Some(remote) = topics.name_there(Side::Local, &message.topic) else { return };
         let route = Route::take(&mut message);
@@ -63,11 +56,19 @@ impl History {
             false if route.allows(&own.name, &server.name) => Side::Local,
             _ => return,
         };
-        if self.knowledge == Knowledge::Nothing {
+        if !self.knows_writes {
             self.conflicts.recall(from, &message.topic, &remote, &message.payload);
         }
-        if from == Side::Local && self.asks_server_first(topics, server) {
-            self.own_values.add(&remote, &message.payload, at < self.carried_until);
+        if !self.asks_server_first(topics, server) {
+            return;
+        }
+        let was_there = if from == Side::Local { at < self.carried_until } else { route.comes_from(&server.name) };
+        if from == Side::Local {
+            // With a clean session, nothing shows that the server has gone back to older retained messages.
+            self.own_values.add(&remote, &message.payload, was_there && !topics.has_clean_session);
+        }
+        if was_there && !self.has_lost_retained && topics.carries(Side::Remote, &remote) {
+            self.deletions.expect(from, &remote, &message.payload);
         }
     }
 }
@@ -87,7 +88,6 @@ impl Splice<'_> {
         }
         let dequeued = self.history.dequeued[Side::Remote as usize];
         let is_receiving = std::mem::replace(&mut self.dequeued_at_tick, dequeued) != dequeued;
-        let lags = lags || self.history.knowledge == Knowledge::Recalled;
         self.history.conflicts.tick(Delays { is_stalled, lags, is_receiving });
     }
 
@@ -101,11 +101,13 @@ impl Splice<'_> {
         } else if let Some(own_values) = &mut self.own_values {
             own_values.is_asked = self.copy.is_receiving();
         }
+        let is_rookery = self.terms[Side::Remote as usize].is_rookery;
+        if asked == Some(Side::Local) {
+            self.history.has_lost_retained |= self.deletions.decide(is_rookery);
+        }
         // Rookery applies No Local to stored messages too.
-        let seeks_conflicts = self.history.knowledge == Knowledge::Recalled
-            && self.terms[Side::Remote as usize].is_rookery
-            && self.copy.is_receiving();
-        for (side, wants_own) in Side::BOTH.into_iter().zip([self.copy.is_restoring(), seeks_conflicts]) {
+        let seeks_deletions = is_rookery && self.own_values.is_some() && self.copy.is_receiving();
+        for (side, wants_own) in Side::BOTH.into_iter().zip([self.copy.is_restoring(), seeks_deletions]) {
             let had_no_local = std::mem::replace(&mut self.subscriptions[side as usize].no_local, !wants_own);
             if asked == Some(side)
                 && (self.terms[side as usize].version == Version::V5 || self.subscribes_to_copy(side))
@@ -120,8 +122,29 @@ impl Splice<'_> {
             self.has_copied = true;
             self.history.copy_failures = 0;
             self.history.has_lost_session = false;
-            self.history.knowledge = Knowledge::Complete;
+            self.history.has_lost_retained = false;
+            self.deletions = <_>::default();
         }
+    }
+
+    /// The other broker has sent a message that it may retain.
+    pub(super) fn note_present(&mut self, message: &Publish) {
+        self.copy.note_present(&message.topic);
+        if message.retain && self.copy.is_receiving() {
+            self.deletions.on_stored(&message.topic, &message.payload);
+        } else {
+            self.deletions.forget(&message.topic);
+        }
+    }
+
+    /// Whether this retained message of the own broker would undo a deletion at the other one.
+    pub(super) fn is_deleted_there(&mut self, message: &Publish) -> bool {
+        if self.deletions.is_empty() || !self.copy.is_restoring() {
+            return false;
+        }
+        let filters = self.subscriptions[Side::Local as usize].matching(&message.topic);
+        let there = self.topics.name_there(Side::Local, &message.topic);
+        there.is_some_and(|topic| self.deletions.is_deleted(&topic, &message.payload, filters))
     }
 
     /// Whether a message of the own broker goes back to the other one, which has lost it.
@@ -134,17 +157,6 @@ impl Splice<'_> {
                 .is_some_and(|twin| !route.had_other_topic(&twin) && self.copy.restores(&twin))
     }
 
-    /// The other broker has sent a message that must not pass again.
-    pub(super) fn note_looped(&mut self, message: &Publish, route: &Route) {
-        if message.retain
-            && self.history.knowledge == Knowledge::Recalled
-            && route.comes_from(&self.terms[Side::Local as usize].name)
-            && let Some(local) = self.topics.name_there(Side::Remote, &message.topic)
-        {
-            self.history.conflicts.note_stored(&local, &message.topic, &message.payload);
-        }
-    }
-
     /// A retained message passes. It has the topic `source_topic` at `from`, and is adapted to the other side.
     pub(super) fn note_retained(&mut self, from: Side, source_topic: &str, message: &Publish) {
         let Publish { topic, payload, .. } = message;
@@ -153,6 +165,7 @@ impl Splice<'_> {
             return;
         }
         self.history.conflicts.note(from, source_topic, topic, payload);
+        self.deletions.forget(topic);
         if let Some(own_values) = &mut self.own_values {
             // Once the server has sent its stored message, any further one is new.
             own_values.add(topic, payload, self.copy.is_present(topic));

@@ -45,6 +45,8 @@ pub struct Letter {
 pub(super) struct Sent {
     /// The QoS that it came with.
     qos: QoS,
+    /// Whether it was sent with QoS 1, and so may arrive twice.
+    may_repeat: bool,
     pub number: u64,
     pub shape: Shape,
     /// The first byte and the body of its packet.
@@ -52,9 +54,9 @@ pub(super) struct Sent {
 }
 
 enum Fate {
-    /// The destination will answer.
-    Sent,
-    /// It was sent with QoS 0.
+    /// It was sent with this QoS, and the destination will answer.
+    Sent(QoS),
+    /// It was sent with QoS 0, or earlier as a witness.
     Carried,
     Looped,
     /// It is no message for the other broker.
@@ -80,20 +82,14 @@ impl Splice<'_> {
         }
         self.copy.note(from, &message);
         if from == Side::Remote && (message.retain || self.terms[from as usize].clears_retain()) {
-            self.copy.note_present(&message.topic);
-        }
-        let subscriptions = &self.subscriptions[from as usize];
-        // A stored message comes once for each SUBSCRIBE, and a repeated one may have lost its copies.
-        let is_new = !message.dup && (!message.retain || self.has_copied);
-        if subscriptions.lacks_covers && is_new && self.history.covers.is_watching() {
-            self.history.covers.watch(&message, subscriptions.matching(&message.topic));
+            self.note_present(&message);
         }
         let shape = Shape::of(&message);
         match (self.pass_on(from, message, shape, out), receipt) {
-            (Fate::Sent, Some(receipt)) => return self.await_answer(receipt, shape, raw),
+            (Fate::Sent(qos), Some(receipt)) => return self.await_answer(receipt, qos, shape, raw),
             (Fate::Skipped, Some(_)) => return,
             (Fate::Rejected(why), Some(receipt)) => return self.set_aside(receipt, raw, why),
-            (Fate::Sent | Fate::Carried, _) => self.history.counts[from as usize].carried += 1,
+            (Fate::Sent(_) | Fate::Carried, _) => self.history.counts[from as usize].carried += 1,
             (Fate::Looped, _) => self.history.counts[from as usize].looped += 1,
             (Fate::LeftOut | Fate::Skipped, _) => {}
             (Fate::Dropped(why) | Fate::Rejected(why), _) => self.count_refused(from, "dropped", &why),
@@ -113,11 +109,7 @@ impl Splice<'_> {
         }
         let mut route = Route::take(&mut message);
         if !route.allows(&self.terms[from as usize].name, &self.terms[from.other() as usize].name) {
-            if from == Side::Remote {
-                self.note_looped(&message, &route);
-                return Fate::Looped;
-            }
-            if !self.is_restored(&message, &route) {
+            if from == Side::Remote || !self.is_restored(&message, &route) {
                 return Fate::Looped;
             }
             route.clear();
@@ -134,6 +126,7 @@ impl Splice<'_> {
             let has_control = has_control_character(&message, self.terms[from.other() as usize].version);
             match self.history.trial.judge(message.packet_id, shape, has_control, self.flows[from as usize].count) {
                 Verdict::Send => {}
+                Verdict::Delivered => return Fate::Carried,
                 Verdict::Skip if message.packet_id.is_some() => return Fate::Skipped,
                 Verdict::Skip => {
                     return Fate::Dropped("it has QoS 0, and the bridge was testing the server".to_owned());
@@ -145,8 +138,9 @@ impl Splice<'_> {
             && message.retain
         {
             self.note_retained(from, source_topic, &message);
+            self.write_notes(out);
         }
-        let fate = if message.packet_id.is_some() { Fate::Sent } else { Fate::Carried };
+        let fate = if message.packet_id.is_some() { Fate::Sent(message.qos) } else { Fate::Carried };
         self.send(from, message, out).map_or_else(|why| Fate::Rejected(why.to_string()), |()| fate)
     }
 
@@ -192,6 +186,9 @@ impl Splice<'_> {
         if self.topics.state[from as usize].as_ref() == Some(&message.topic) {
             return Some(Fate::LeftOut);
         }
+        if from == Side::Local && message.retain && self.is_deleted_there(message) {
+            return Some(Fate::LeftOut);
+        }
         if from == Side::Remote
             && message.retain
             && self.own_values.as_mut().is_some_and(|it| it.beats(&message.topic, &message.payload))
@@ -203,8 +200,17 @@ impl Splice<'_> {
         if source.is_rookery {
             return None;
         }
-        if self.subscriptions[from as usize].is_covered(&message.topic) && !self.topics.carries(from, &message.topic) {
-            return Some(Fate::LeftOut);
+        let subscriptions = &self.subscriptions[from as usize];
+        if subscriptions.is_covered(&message.topic) {
+            let is_wanted = self.topics.carries(from, &message.topic);
+            self.history.covers.on_message(is_wanted);
+            // A stored message comes once for each SUBSCRIBE, and a repeated one may have lost its copies.
+            let may_be_stored = message.retain && (source.clears_retain() || !self.copy.is_done());
+            let is_counted = subscriptions.lacks_covers && !message.dup && !may_be_stored;
+            if !is_wanted || is_counted && self.history.doubles.is_copy(message, subscriptions.matching(&message.topic))
+            {
+                return Some(Fate::LeftOut);
+            }
         }
         if source.version == Version::V5 {
             return self.overlaps.is_copy(message).then_some(Fate::LeftOut);
@@ -214,12 +220,13 @@ impl Splice<'_> {
         if is_stored && !self.topics.copies_retained { Some(Fate::LeftOut) } else { is_echo.then_some(Fate::Looped) }
     }
 
-    fn await_answer(&mut self, Receipt { source, id, qos }: Receipt, shape: Shape, raw: Raw<'_>) {
+    fn await_answer(&mut self, Receipt { source, id, qos }: Receipt, sent_with: QoS, shape: Shape, raw: Raw<'_>) {
         let flow = &mut self.flows[source as usize];
         // An acknowledgement of MQTT 3.1.1 cannot reject a message.
         let may_reject = self.terms[source.other() as usize].version == Version::V5;
         let is_kept = may_reject && flow.kept_bytes + raw.body.len() <= KEPT_BYTES;
-        let sent = Sent { qos, number: flow.count, shape, kept: is_kept.then(|| (raw.first_byte, raw.body.into())) };
+        let kept = is_kept.then(|| (raw.first_byte, raw.body.into()));
+        let sent = Sent { qos, may_repeat: sent_with == QoS::AtLeastOnce, number: flow.count, shape, kept };
         flow.kept_bytes += sent.kept_bytes();
         flow.kept_bytes -= flow.sent.insert(id, sent).map_or(0, |repeated| repeated.kept_bytes());
     }
@@ -246,6 +253,9 @@ impl Splice<'_> {
         let mut restarts = self.is_tried(source) && self.history.trial.on_answer((id, sent.shape), sent.number);
         let receipt = Receipt { source, id, qos };
         if !reason.refuses_for_good() {
+            if restarts && sent.may_repeat && self.history.trial.keeps((id, sent.shape)) {
+                return Err(End::Restart);
+            }
             self.history.counts[source as usize].carried += 1;
             self.acknowledge(receipt, out);
         } else if source == Side::Remote && reason == ReasonCode::NOT_AUTHORIZED {

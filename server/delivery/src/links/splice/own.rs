@@ -1,4 +1,4 @@
-//! The messages that a link publishes itself: its state, probes, and the repairs of conflicts. PURE.
+//! The messages that a link publishes itself: its state, probes, and the notes and repairs of conflicts. PURE.
 
 use rookery_broker::mqtt::codec::{Ack, Packet, PacketId, Publish, QoS};
 use rookery_broker::mqtt::session::internal::Route;
@@ -11,6 +11,8 @@ const PROBE_TOPIC: &str = "$rookery/probe";
 /// The packet identifier of a probe. Those of repairs follow it. They are below those of the link's subscriptions, and no
 /// queue of this product uses them.
 const PROBE: PacketId = PacketId::MIN.saturating_add(60_000);
+/// The notes of a deleted link expire after so many seconds. A link's session lasts as long.
+const NOTE_EXPIRY: u32 = 7 * 24 * 3600;
 
 impl Splice<'_> {
     /// The message that tells the broker at `side` that the link is connected.
@@ -31,6 +33,19 @@ impl Splice<'_> {
         let message = state.unwrap_or_else(|| Publish { topic: PROBE_TOPIC.to_owned(), ..Publish::default() });
         let probe = Publish { qos: QoS::AtLeastOnce, packet_id: Some(PROBE), ..message };
         self.write(Side::Remote, &Packet::Publish(Box::new(probe)), out);
+    }
+
+    /// Updates the notes of conflicts. The own broker reads a note before the second message of its conflict, or before that
+    /// message's acknowledgement.
+    pub(super) fn write_notes(&mut self, out: &mut Outputs<'_>) {
+        while let Some((name, payload)) = self.history.conflicts.take_note() {
+            let topic = format!("{}{name:x}", self.topics.notes);
+            let mut note = Publish { topic, payload: payload.into(), retain: true, ..Publish::default() };
+            note.properties.message_expiry = Some(NOTE_EXPIRY);
+            if self.terms[Side::Local as usize].retains {
+                self.write(Side::Local, &Packet::Publish(Box::new(note)), out);
+            }
+        }
     }
 
     /// The topics whose retained messages the caller reads at the own broker, for [`Splice::repair`].

@@ -1,5 +1,8 @@
 //! Single packets, and two brokers whose link breaks at random moments.
 
+mod outages;
+mod overlaps;
+
 use std::collections::VecDeque;
 
 use proptest::prelude::*;
@@ -275,31 +278,16 @@ fn a_message_is_not_restored_under_another_name() {
 
 #[test]
 fn a_node_that_takes_over_finds_the_conflicts_of_the_last_one() {
-    let ours_stored_there = Packet::Publish(Box::new(brought("a", "t", "ours")));
     for (own, from, second, is_conflict) in [
         (message(retained("t", "ours")), Remote, retained("t", "theirs"), true),
         (brought("other URL", "t", "theirs"), Remote, retained("t", "newer"), false),
         (brought("b", "t", "theirs"), Local, retained("t", "ours"), true),
-        (brought("b", "t", "theirs"), Remote, ours_stored_there.clone(), true),
         (brought("b", "t", "theirs"), Remote, retained("t", "newer"), false),
-        (message(retained("t", "ours")), Remote, ours_stored_there, false),
     ] {
         let (mut topics, mut history) = (topics(&["t both 1"]), History::default());
         topics.copies_retained = true;
         gets(&mut begin_with(&topics, &mut history, terms("b"), &[(0, own)]), from, second.clone());
         assert_eq!(history.conflicts.are_open(), is_conflict, "{second:?}");
-    }
-}
-
-#[test]
-fn after_a_takeover_rookery_is_asked_for_the_messages_that_came_by_the_link_too() {
-    let (mut topics, mut history) = (topics(&["t both 1"]), History::default());
-    topics.copies_retained = true;
-    for no_local in [false, true] {
-        let mut link = begin_with(&topics, &mut history, Terms { is_rookery: true, ..terms("b") }, &[]);
-        let requests = [(); 3].map(|()| subscribes(&mut link)).concat();
-        let back = (!no_local).then_some((Remote, true));
-        assert_eq!(requests, Vec::from_iter([(Local, true), (Remote, no_local)].into_iter().chain(back)));
     }
 }
 

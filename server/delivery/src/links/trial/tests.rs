@@ -35,6 +35,7 @@ fn run(mut trial: Trial, backlog: &[(u64, usize)], takes: impl Fn(Option<usize>,
             };
             match trial.judge(Some(key(at).0), key(at).1, false, 0) {
                 Verdict::Skip => next += 1,
+                Verdict::Delivered => unreachable!("no witness is kept"),
                 Verdict::Reject(_) => outcome.rejected.push(queue.remove(next)),
                 Verdict::Send if takes(Some(at), outcome.connections) => {
                     outcome.delivered.push(queue.remove(next));
