@@ -1,5 +1,6 @@
 //! Reads queues for people: for administrators, for reports of dropped messages, and for backups.
 
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 
 use rookery_base::blocking::spawn_blocking;
@@ -23,6 +24,20 @@ const PART_BYTES: usize = 1 << 20;
 const ENTRY: Amount = Amount { messages: 1024, bytes: 64 << 10 };
 /// Queues that are looked at for one part.
 const PART_QUEUES: usize = 10_000;
+/// Claims that are counted at a time, because the shard applies nothing in the meantime.
+const COUNTED_AT_ONCE: NonZeroUsize = NonZeroUsize::new(1024).unwrap();
+
+/// The result can be off by the clients that connect or leave during the count.
+fn count_offline(replica: &Replica, broker: BrokerId) -> u64 {
+    let mut offline = u64::from(replica.read(|state| state.tally(broker).sessions));
+    let mut next = Some(ClaimKey { broker, client: "".into() });
+    while let Some(from) = next.filter(|_| offline > 0) {
+        let (present, rest) = replica.read(|state| state.count_present(&from, COUNTED_AT_ONCE));
+        offline = offline.saturating_sub(present);
+        next = rest;
+    }
+    offline
+}
 
 /// Where the next part of a shard's messages begins.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -171,7 +186,7 @@ impl Feeds {
 
     /// The number of the broker's offline sessions in each shard for which [`Feeds::clients`] answers.
     pub fn offline_sessions(&self, broker: BrokerId) -> impl Iterator<Item = (GroupId, u64)> {
-        self.answering().map(move |(shard, replica)| (shard, replica.read(|state| state.count_away(broker))))
+        self.answering().map(move |(shard, replica)| (shard, count_offline(&replica, broker)))
     }
 
     fn answering(&self) -> impl Iterator<Item = (GroupId, Replica)> {

@@ -137,7 +137,8 @@ impl ShardState {
         new <= old || self.tally(key.broker).filter_bytes + (new - old) <= limits.filter_bytes
     }
 
-    pub(crate) fn tally(&self, broker: BrokerId) -> Tally {
+    /// What the broker has in this shard.
+    pub fn tally(&self, broker: BrokerId) -> Tally {
         self.tallies.get(&broker).copied().unwrap_or_default()
     }
 

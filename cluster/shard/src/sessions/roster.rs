@@ -1,5 +1,6 @@
 //! What administrators see of the sessions whose queues are in a shard.
 
+use std::num::NonZeroUsize;
 use std::ops::Bound;
 
 use rookery_base::clock::UnixMillis;
@@ -42,24 +43,29 @@ impl ShardState {
         ClientsFound { clients, up_to, ..ClientsFound::default() }
     }
 
-    /// How many of the broker's sessions have no connection, without those of links and push subscriptions. It walks the
-    /// broker's claims, because sessions can be far more numerous.
-    pub fn count_away(&self, broker: BrokerId) -> u64 {
-        let sessions = u64::from(self.tally(broker).sessions);
-        if sessions == 0 {
-            return 0;
-        }
-        let key_of = |client: &str| ClaimKey { broker, client: client.into() };
-        let claims = self.records.range(key_of("")..).take_while(|(key, _)| key.broker == broker);
-        let served = claims.filter(|(key, record)| {
+    /// Counts the sessions of a broker that are not offline clients: those with a connection, and those of links and push
+    /// subscriptions. [`ShardState::tally`] has the total. It walks the claims, because sessions can be far more numerous.
+    ///
+    /// It begins at `from`, and looks at `most` claims and as many sessions. Returns where to continue, too.
+    pub fn count_present(&self, from: &ClaimKey, most: NonZeroUsize) -> (u64, Option<ClaimKey>) {
+        let broker = from.broker;
+        let first_internal = ClaimKey { broker, client: "$".into() }.max(from.clone());
+        let claims = || self.records.range(from..).take_while(|(key, _)| key.broker == broker);
+        let sessions = || {
+            let rest = self.sessions.range(first_internal.clone()..).map(|(key, _)| key);
+            rest.take_while(|key| key.broker == broker && key.client.starts_with('$'))
+        };
+        let next = claims().nth(most.get()).map(|(key, _)| key).into_iter().chain(sessions().nth(most.get())).min();
+        let is_on_page = |key: &ClaimKey| next.is_none_or(|next| key < next);
+        let served = claims().take_while(|(key, _)| is_on_page(key)).filter(|(key, record)| {
             let claim = &record.held.claim;
             let has_session = claim.session_expiry > 0 || !claim.clean_start && self.sessions.contains_key(*key);
             has_session && !self.has_ended(claim.by.incarnation)
         });
-        let internal = self.sessions.range(key_of("$")..key_of("%")).filter(|(key, _)| {
+        let internal = sessions().take_while(|key| is_on_page(key)).filter(|key| {
             (is_link_client_id(&key.client) || is_push_client_id(&key.client)) && self.holder(key).is_none()
         });
-        sessions.saturating_sub((served.count() + internal.count()) as u64)
+        ((served.count() + internal.count()) as u64, next.cloned())
     }
 
     /// A client's session as if it had no connection, with its subscriptions.

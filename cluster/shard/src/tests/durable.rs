@@ -1,6 +1,7 @@
 //! Sessions that outlive their connections, and wills.
 
 use std::collections::BTreeSet;
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -372,7 +373,8 @@ proptest! {
             prop_assert_eq!(&copy, state);
             prop_assert!(state.firing.keys().all(|(_, epoch)| !published.contains(epoch)));
             let away = state.sessions.keys().filter(|key| state.holder(key).is_none());
-            prop_assert_eq!(state.count_away(key().broker), away.count() as u64);
+            let (present, _) = state.count_present(&key(), NonZeroUsize::MIN);
+            prop_assert_eq!(u64::from(state.tally(key().broker).sessions), present + away.count() as u64);
             for (by, attached) in &state.attached {
                 prop_assert!(!state.has_ended(by.incarnation), "{by:?}");
                 let record = state.records.get(&attached.key).expect("a record");
@@ -387,4 +389,17 @@ proptest! {
             prop_assert!(!served || state.due_wills.is_empty(), "a served client has no waiting will");
         }
     }
+}
+
+#[test]
+fn connected_sessions_are_counted_in_pages() {
+    let mut s = Shard::default();
+    let key_of = |client: &str| ClaimKey { client: client.into(), ..key() };
+    let keys = ["a", "b", "c"].map(key_of).into_iter().chain([ClaimKey { broker: BrokerId(8), ..key() }]);
+    for (key, nonce) in keys.zip((1..).map(Nonce)) {
+        let heard = Epoch(u64::MAX);
+        s.propose(A, Proposal::Claim { key, nonce, clean_start: false, session_expiry: 60, heard, will: None });
+    }
+    let pages = ["", "c"].map(|from| s.state.count_present(&key_of(from), NonZeroUsize::new(2).unwrap()));
+    assert_eq!(pages, [(2, Some(key_of("c"))), (1, None)]);
 }
