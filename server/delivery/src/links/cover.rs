@@ -6,7 +6,9 @@
 use std::collections::BTreeMap;
 
 use rookery_base::topics::overlap;
+use rookery_broker::mqtt::codec::Publish;
 
+use super::repeats::fingerprint;
 use super::splice::Terms;
 
 /// A wider filter counts as refused after so many connections have ended before its SUBACK.
@@ -16,6 +18,9 @@ const MAX_POSSIBLE: usize = 256;
 /// Wider filters are *wasteful* once they have brought so many more unwanted messages than wanted ones. That is half of
 /// the queue that mosquitto gives a session.
 const MAX_SURPLUS: u32 = 500;
+/// So many messages in a row must come once for each filter, before the link returns to wasteful filters. A publisher
+/// may have repeated them, so this is never a reason to leave one out.
+const DOUBLED_MESSAGES: u8 = 3;
 
 /// The narrowest filter that covers two overlapping ones.
 pub fn join(one: &str, other: &str) -> String {
@@ -59,19 +64,37 @@ enum Answer {
     Refused,
 }
 
+/// Equal messages in a row, whose topic matches several filters.
+#[derive(Clone, Copy, Debug)]
+struct Run {
+    fingerprint: u64,
+    count: usize,
+    filters: usize,
+    has_grown: bool,
+}
+
 /// What a link has learned about its server.
 #[derive(Clone, Debug, Default)]
 pub struct Covers {
     answers: BTreeMap<String, Answer>,
     /// See [`MAX_SURPLUS`].
     surplus: u32,
+    run: Option<Run>,
+    /// See [`DOUBLED_MESSAGES`].
+    doubled: u8,
+    are_kept: bool,
 }
 
 impl Covers {
     /// Whether the link does without wider filters. A server that accepts the bridge bit is probably a mosquitto, which
     /// usually sends one copy anyway.
     pub fn are_given_up(&self, terms: &Terms) -> bool {
-        terms.has_bridge_bit && self.surplus >= MAX_SURPLUS
+        terms.has_bridge_bit && self.surplus >= MAX_SURPLUS && !self.are_kept
+    }
+
+    /// From now on, the link uses wider filters even if they are wasteful.
+    pub fn keep(&mut self) {
+        self.are_kept = true;
     }
 
     pub fn is_refused(&self, filter: &str) -> bool {
@@ -94,6 +117,41 @@ impl Covers {
     pub fn on_message(&mut self, is_wanted: bool) {
         if self.surplus < MAX_SURPLUS {
             self.surplus = if is_wanted { self.surplus.saturating_sub(1) } else { self.surplus + 1 };
+        }
+    }
+
+    pub fn begin_connection(&mut self) {
+        self.run = None;
+    }
+
+    /// While the wider filters are given up, the server has sent a new message that matches so many subscriptions.
+    pub fn watch(&mut self, message: &Publish, filters: usize) {
+        if filters < 2 {
+            return;
+        }
+        let fingerprint = fingerprint(message);
+        if self.run.is_some_and(|run| run.fingerprint != fingerprint) {
+            self.end_run();
+        }
+        let run = self.run.get_or_insert(Run { fingerprint, count: 0, filters, has_grown: true });
+        run.count += 1;
+        run.has_grown = true;
+    }
+
+    /// A second has passed.
+    pub fn tick(&mut self) {
+        if self.run.as_mut().is_some_and(|run| !std::mem::take(&mut run.has_grown)) {
+            self.end_run();
+        }
+    }
+
+    fn end_run(&mut self) {
+        let Some(Run { count, filters, .. }) = self.run.take() else { return };
+        if count == filters {
+            self.doubled = self.doubled.saturating_add(1);
+            self.are_kept |= self.doubled >= DOUBLED_MESSAGES;
+        } else if !count.is_multiple_of(filters) {
+            self.doubled = 0;
         }
     }
 }

@@ -6,22 +6,12 @@ use rookery_base::topics::{mix, name_hash};
 use rookery_broker::mqtt::codec::Publish;
 use rookery_broker::mqtt::session::internal::payload_hash;
 
-use super::conflicts::value_of;
-
 /// Most messages whose echo is expected. The echo of a further one is delivered.
 const MAX_ECHOES: usize = 1 << 16;
 /// After so many seconds of connection, no echo is expected any more: the server may have dropped the message.
 const ECHO_SECONDS: u8 = 60;
-/// Most messages whose copies are counted at once. The copies of a further one are delivered.
-const MAX_COUNTED: usize = 1 << 16;
-/// All copies of a message have come after so many ticks without one.
-const COPY_TICKS: u8 = 3;
-/// So many messages must come once for each filter, before the link believes that no publisher has repeated them.
-const FIRST_PROOFS: u8 = 3;
-/// The same after a message has come less often. A server that sends several copies may have dropped one.
-const LATER_PROOFS: u8 = 64;
 
-fn fingerprint(message: &Publish) -> u64 {
+pub fn fingerprint(message: &Publish) -> u64 {
     mix(name_hash(&message.topic)) ^ payload_hash(&message.payload)
 }
 
@@ -90,70 +80,6 @@ impl Overlaps {
         }
         self.ids.push(id);
         is_copy
-    }
-}
-
-/// Counts the equal messages of a server that has overlapping filters without Subscription Identifiers.
-///
-/// Two copies of one message look like one copy each of two equal messages. A lost message does more harm than a doubled
-/// one, so all pass until the server has shown that it sends a copy for each filter.
-#[derive(Clone, Debug)]
-pub struct Doubles {
-    counted: BTreeMap<u64, Counted>,
-    missing_proofs: u8,
-}
-
-#[derive(Clone, Debug)]
-struct Counted {
-    count: usize,
-    filters: usize,
-    quiet_ticks: u8,
-    /// Whether all came within one tick. Otherwise a device may be repeating its value.
-    is_burst: bool,
-}
-
-impl Default for Doubles {
-    fn default() -> Self {
-        Self { counted: BTreeMap::new(), missing_proofs: FIRST_PROOFS }
-    }
-}
-
-impl Doubles {
-    pub fn begin_connection(&mut self) {
-        self.counted.clear();
-    }
-
-    /// Whether a new message that matches so many subscriptions is a further copy.
-    pub fn is_copy(&mut self, message: &Publish, filters: usize) -> bool {
-        if filters < 2 {
-            return false;
-        }
-        let key = mix(name_hash(&message.topic)) ^ value_of(&message.payload);
-        if self.counted.len() >= MAX_COUNTED && !self.counted.contains_key(&key) {
-            return false;
-        }
-        let it = self.counted.entry(key).or_insert(Counted { count: 0, filters, quiet_ticks: 0, is_burst: true });
-        let is_first = it.count.is_multiple_of(it.filters);
-        it.count += 1;
-        it.is_burst &= std::mem::take(&mut it.quiet_ticks) == 0;
-        self.missing_proofs == 0 && !is_first
-    }
-
-    /// A second has passed.
-    pub fn tick(&mut self) {
-        let mut lacks_copy = false;
-        self.counted.retain(|_, it| {
-            it.quiet_ticks += 1;
-            if it.quiet_ticks < COPY_TICKS {
-                return true;
-            }
-            lacks_copy |= !it.count.is_multiple_of(it.filters);
-            self.missing_proofs = self.missing_proofs.saturating_sub(u8::from(it.is_burst && it.count == it.filters));
-            false
-        });
-        if lacks_copy {
-            self.missing_proofs = LATER_PROOFS;
-        }
     }
 }
 

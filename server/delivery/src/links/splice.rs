@@ -27,7 +27,7 @@ use super::conflicts::Conflicts;
 use super::cover::Covers;
 use super::deletions::Deletions;
 use super::own_values::OwnValues;
-use super::repeats::{Doubles, Echoes, Overlaps};
+use super::repeats::{Echoes, Overlaps};
 use super::retained::{Order, RetainedCopy};
 use super::subscriptions::Subscriptions;
 use super::topics::Topics;
@@ -120,7 +120,6 @@ pub struct History {
     echoes: Echoes,
     conflicts: Conflicts,
     covers: Covers,
-    doubles: Doubles,
     /// See [`RetainedCopy::new`].
     copy_failures: u32,
 }
@@ -152,7 +151,6 @@ impl History {
     pub fn on_other_server(&mut self) {
         self.is_stale = [true; 2];
         self.carried_until = UnixMillis::default();
-        self.doubles = Doubles::default();
     }
 }
 
@@ -236,7 +234,7 @@ impl<'a> Splice<'a> {
         } else {
             history.conflicts = Conflicts::default();
         }
-        history.doubles.begin_connection();
+        history.covers.begin_connection();
         let server = &terms[Side::Remote as usize];
         let copies = copies(topics, server);
         let order = history.order(topics, server);
@@ -345,14 +343,26 @@ impl<'a> Splice<'a> {
             self.tick_copy(lags, out);
         }
         self.history.is_in_step |= has_pong && self.has_copied && !lags;
-        self.history.doubles.tick();
+        self.history.covers.tick();
         self.write_notes(out);
-        let server = &self.terms[Side::Remote as usize];
-        if self.history.covers.are_given_up(server) && self.subscriptions[Side::Remote as usize].has_covers() {
-            self.history.has_new_filters = true;
-            return Err(End::Restart);
-        }
+        self.switch_filters();
         Ok(())
+    }
+
+    /// Changes between wider filters and those of the rules, if that is due. A reconnect would lose messages with QoS 0,
+    /// and those of a clean session.
+    fn switch_filters(&mut self) {
+        let server = &mut self.terms[Side::Remote as usize];
+        let current = &mut self.subscriptions[Side::Remote as usize];
+        let is_ready = current.are_settled() && self.has_copied && self.copy.is_done();
+        if !is_ready || current.is_narrowed == self.history.covers.are_given_up(server) {
+            return;
+        }
+        *current = Subscriptions::new(self.topics, Side::Remote, server, &self.history.covers);
+        // A SUBSCRIBE brings stored messages, which must not replace newer own ones or count as doubled. So it is the
+        // last step of a copy, as in a resumed session.
+        server.had_session = true;
+        self.copy = RetainedCopy::new(Some(Order::OwnFirst), 0);
     }
 
     /// The connections have ended.

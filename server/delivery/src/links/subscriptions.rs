@@ -49,8 +49,8 @@ pub struct Subscriptions {
     wider: Vec<String>,
     /// The filters of rules that the broker has refused.
     forbidden: BTreeSet<String>,
-    /// Whether the server may send a copy for each of several filters, without Subscription Identifiers.
-    pub lacks_covers: bool,
+    /// Whether the link does without wider filters that the server allows. See [`Covers::are_given_up`].
+    pub is_narrowed: bool,
     /// One for each wider filter.
     pub warnings: Vec<String>,
 }
@@ -77,7 +77,7 @@ impl Subscriptions {
         }
         let known = topics.former[side as usize].iter().chain(sources.iter().map(|it| &it.filter));
         let mut obsolete = Vec::from_iter(known.cloned());
-        let mut lacks_covers = false;
+        let is_narrowed = covers.are_given_up(terms);
         let mut wider = Vec::new();
         let mut warnings = Vec::new();
         if cover::may_be_needed(terms) {
@@ -89,13 +89,14 @@ impl Subscriptions {
             } else {
                 obsolete.extend(cover::possible(obsolete.clone()));
             }
-            let disjoint = widened.len();
-            if !covers.are_given_up(terms) {
-                let is_refused = |it: &Wanted| it.is_cover() && covers.is_refused(&it.filter);
-                warnings.extend(widened.iter().filter(|it| it.is_cover()).map(|it| it.warning(is_refused(it))));
-                wanted = widened.into_iter().flat_map(|it| if is_refused(&it) { it.parts } else { vec![it] }).collect();
+            wanted.clear();
+            for it in widened {
+                let is_refused = covers.is_refused(&it.filter);
+                if it.is_cover() && (is_refused || !is_narrowed) {
+                    warnings.push(it.warning(is_refused));
+                }
+                wanted.extend(if it.is_cover() && (is_refused || is_narrowed) { it.parts } else { vec![it] });
             }
-            lacks_covers = disjoint < wanted.len();
         }
         Self {
             tolerates_refusal: wanted.len() > 1 || wanted.iter().any(Wanted::is_cover),
@@ -109,7 +110,7 @@ impl Subscriptions {
             no_local: true,
             wider,
             forbidden: BTreeSet::new(),
-            lacks_covers,
+            is_narrowed,
             warnings,
         }
     }
@@ -132,7 +133,6 @@ impl Subscriptions {
             self.warnings.retain(|it| *it != wider.warning(false));
             self.warnings.push(wider.warning(true));
             self.wanted.extend(wider.parts);
-            self.lacks_covers = true;
         }
         self.request_from(first)
     }
@@ -148,8 +148,8 @@ impl Subscriptions {
             packets.push(Packet::Subscribe(subscribe));
             self.pending.insert(packet_id, at);
         }
-        // If a wider filter is refused, the session keeps its parts.
-        if self.unanswered_covers().next().is_some() {
+        // If a wider filter is refused, the session keeps its parts, and the other way round.
+        if self.unanswered_covers().next().is_some() || self.is_narrowed && !self.are_settled() {
             return packets;
         }
         // Last, so that a topic which an old and a new filter match is never without a subscription.
@@ -175,10 +175,6 @@ impl Subscriptions {
     /// Whether a wider filter matches the topic.
     pub fn is_covered(&self, topic: &str) -> bool {
         self.wider.iter().any(|filter| matches(filter, topic))
-    }
-
-    pub fn has_covers(&self) -> bool {
-        self.wanted.iter().any(Wanted::is_cover)
     }
 
     /// Returns a warning if the link goes on without this subscription.
@@ -210,6 +206,12 @@ impl Subscriptions {
             return Ok(None);
         }
         self.forbidden.insert(wanted.filter.clone());
+        let can_replace = |wider: &String| overlap(wider, &wanted.filter) && !covers.is_refused(wider);
+        if self.is_narrowed && self.wider.iter().any(can_replace) {
+            covers.keep();
+            self.obsolete.clear();
+            return Ok(None);
+        }
         let what = format!("it refused the subscription to {:?}: {reason}", wanted.filter);
         if is_final && self.tolerates_refusal { Ok(Some(what)) } else { Err(what) }
     }
@@ -245,7 +247,8 @@ impl Wanted {
         let filter = &self.filter;
         if is_refused {
             format!(
-                "the other broker refuses {filter:?}, so the first messages that several rules within it match may arrive twice"
+                "the other broker refuses {filter:?}, so a message that several rules within it match may arrive twice; \
+                 allow that filter in its ACL, or change the rules so that they do not overlap"
             )
         } else {
             format!("incoming rules overlap, so the bridge subscribes to {filter:?} and discards what no rule matches")

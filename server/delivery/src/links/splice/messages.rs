@@ -4,7 +4,7 @@ use bytes::Bytes;
 use rookery_broker::mqtt::codec::{
     Ack, EncodeError, Packet, PacketId, Publish, QoS, ReasonCode, Sender, Version, decode, encode_within,
 };
-use rookery_broker::mqtt::session::internal::Route;
+use rookery_broker::mqtt::session::internal::{LINK_NOTES, Route};
 use rookery_metadata::Side;
 use rookery_shard::worker_api::cut;
 
@@ -186,6 +186,9 @@ impl Splice<'_> {
         if self.topics.state[from as usize].as_ref() == Some(&message.topic) {
             return Some(Fate::LeftOut);
         }
+        if message.topic.starts_with(LINK_NOTES) {
+            return Some(Fate::LeftOut);
+        }
         if from == Side::Local && message.retain && self.is_deleted_there(message) {
             return Some(Fate::LeftOut);
         }
@@ -204,12 +207,12 @@ impl Splice<'_> {
         if subscriptions.is_covered(&message.topic) {
             let is_wanted = self.topics.carries(from, &message.topic);
             self.history.covers.on_message(is_wanted);
-            // A stored message comes once for each SUBSCRIBE, and a repeated one may have lost its copies.
-            let may_be_stored = message.retain && (source.clears_retain() || !self.copy.is_done());
-            let is_counted = subscriptions.lacks_covers && !message.dup && !may_be_stored;
-            if !is_wanted || is_counted && self.history.doubles.is_copy(message, subscriptions.matching(&message.topic))
-            {
+            if !is_wanted {
                 return Some(Fate::LeftOut);
+            }
+            // A stored message comes once for each SUBSCRIBE, and a repeated one may have lost its copies.
+            if subscriptions.is_narrowed && !message.dup && (!message.retain || self.copy.is_done()) {
+                self.history.covers.watch(message, subscriptions.matching(&message.topic));
             }
         }
         if source.version == Version::V5 {

@@ -109,3 +109,11 @@ fn a_topic_ends_with_its_newest_message_if_an_outage_ends_just_before_the_witnes
     assert_eq!(received(true), [2]);
     assert_eq!(received(false), [2, 1, 2]);
 }
+
+#[test]
+fn no_rule_carries_a_note() {
+    let (topics, mut history) = (topics(&["$link/# out 0 _ far/"]), History::default());
+    let mut link = begin_with(&topics, &mut history, terms("b"), &[]);
+    assert_eq!(gets(&mut link, Local, retained("$link/conflicts/1/2", "1 2 t")), [vec![], vec![]]);
+    assert_eq!(history.counts[0].refused, 0);
+}
