@@ -88,7 +88,8 @@ impl Core {
         let Some(version) = self.clients.authenticating(key).map(|connect| connect.version) else { return };
         match result {
             Ok(admitted) if self.gates.closed(GateId::Connects, admitted.broker).is_some() => {
-                self.gates.wait(now, GateId::Connects, admitted.broker, Waiting::Connection(key));
+                let shard = self.feeds.shard_of(admitted.broker, &admitted.client);
+                self.gates.wait(now, GateId::Connects, admitted.broker, Waiting::Connection(key), Some(shard));
                 self.clients.queue(now, key, admitted);
             }
             Ok(admitted) => self.request_claim(now, key, admitted, None, out),

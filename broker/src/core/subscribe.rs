@@ -68,7 +68,8 @@ impl Core {
         let broker = client.broker();
         let waits = !client.first_requests().cover(now) && self.gates.closed(GateId::Subscribes, broker).is_some();
         if waits {
-            self.gates.wait(now, GateId::Subscribes, broker, Waiting::Connection(key));
+            let shard = client.session_name().map(|session| session.shard);
+            self.gates.wait(now, GateId::Subscribes, broker, Waiting::Connection(key), shard);
             self.clients.block(key, FOR_TURN);
         }
         waits

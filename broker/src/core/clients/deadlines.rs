@@ -89,7 +89,7 @@ impl Clients {
 
 /// How long a CONNECT may wait for its turn, and then for its claim. If the client has sent more, the end of its socket
 /// cannot be seen, so it may have given up long ago.
-fn longest_wait(conn: &Conn) -> Duration {
+pub(super) fn longest_wait(conn: &Conn) -> Duration {
     if conn.unread.is_empty() { CLAIM_TIMEOUT_IN_STORM } else { CLAIM_TIMEOUT }
 }
 

@@ -6,7 +6,8 @@
 use rookery_base::clock::{Moment, UnixMillis};
 use slab::Slab;
 
-use super::connection::Conn;
+use super::connection::{Conn, Phase};
+use super::deadlines::longest_wait;
 use crate::core::keys::TenantIndex;
 
 #[derive(Debug, Default)]
@@ -26,19 +27,25 @@ enum Mark {
 /// What ticks need to know of an idle connection. Its times are rounded down to seconds.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Idle {
-    keep_alive_ends: u32,
+    /// The end of its keep-alive, or of its wait for a turn to connect.
+    deadline: u32,
     credential_ends: u32,
     tenant: u32,
     kept_bytes: u32,
 }
 
 impl Idle {
-    /// `None` if the connection has anything buffered, or waits for anything but its client.
+    /// `None` if the connection has anything buffered, or waits for anything but its client or its turn to connect.
     pub fn of(conn: &Conn) -> Option<Self> {
-        let client = conn.idle_client()?;
         let seconds = |end: Option<u64>| end.and_then(|end| u32::try_from(end).ok()).unwrap_or(u32::MAX);
+        if let Phase::Queued(queued) = &conn.phase {
+            let deadline = seconds(Some((queued.since + longest_wait(conn)).0.as_secs()));
+            // A tick has to note its epoch first.
+            return queued.epoch.map(|_| Self { deadline, credential_ends: u32::MAX, tenant: 0, kept_bytes: 0 });
+        }
+        let client = conn.idle_client()?;
         Some(Self {
-            keep_alive_ends: seconds(client.session().keep_alive_ends().map(|end| end.0.as_secs())),
+            deadline: seconds(client.session().keep_alive_ends().map(|end| end.0.as_secs())),
             credential_ends: seconds(client.admitted().expires.map(|end| end.0 / 1000)),
             tenant: client.tenant().try_into().ok()?,
             kept_bytes: client.kept_bytes().try_into().ok()?,
@@ -99,10 +106,10 @@ impl Table {
         }
     }
 
-    /// Removes the marks of connections whose keep-alive or credential may have ended.
+    /// Removes the marks of connections whose deadline may have passed, or whose credential may have expired.
     pub fn unmark_due(&mut self, now: Moment, wall: UnixMillis) {
         let (now, wall) = (now.0.as_secs(), wall.0 / 1000);
-        self.unmark(|idle| now >= idle.keep_alive_ends.into() || wall >= idle.credential_ends.into());
+        self.unmark(|idle| now >= idle.deadline.into() || wall >= idle.credential_ends.into());
     }
 
     pub fn unmark_all(&mut self) {

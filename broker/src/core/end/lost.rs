@@ -22,7 +22,8 @@ impl Core {
         if client.leave_connection_limit() {
             self.tenants.give_connection(broker, client.id());
         }
-        self.gates.wait(now, GateId::Disconnects, broker, Waiting::Connection(key));
+        let shard = self.feeds.shard_of(broker, client.id());
+        self.gates.wait(now, GateId::Disconnects, broker, Waiting::Connection(key), Some(shard));
         self.clients.block(key, FOR_END);
         true
     }

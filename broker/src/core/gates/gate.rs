@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use rookery_base::clock::Moment;
-use rookery_base::ids::BrokerId;
+use rookery_base::ids::{BrokerId, GroupId};
 use rookery_base::quota::{Ticket, Window};
 
 use super::share::Share;
@@ -49,9 +49,9 @@ impl Gate {
         share
     }
 
-    pub fn wait(&mut self, now: Moment, broker: BrokerId, who: Waiting) {
+    pub fn wait(&mut self, now: Moment, broker: BrokerId, who: Waiting, shard: Option<GroupId>) {
         let share = self.share(now, broker);
-        share.push(now, who);
+        share.push(now, who, shard);
         if share.waiters() == 1 {
             self.ring.push_back(broker);
         }

@@ -4,12 +4,13 @@
 
 mod gate;
 mod share;
+mod waiters;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use rookery_base::clock::Moment;
-use rookery_base::ids::{BrokerId, Nonce};
+use rookery_base::ids::{BrokerId, GroupId, Nonce};
 use rookery_base::limits::{ADMISSION_DELAY, FORWARD_QUANTUM_BYTES, PUBLISH_TIMEOUT};
 use rookery_base::mutants::Mutant;
 use rookery_base::quota::Ticket;
@@ -154,9 +155,9 @@ impl Gates {
         self.all.get(&gate)?.closed(broker, self.passing == Passing::More)
     }
 
-    /// `who` waits at the gate until [`Gates::begin_turn`] names it.
-    pub fn wait(&mut self, now: Moment, gate: GateId, broker: BrokerId, who: Waiting) {
-        self.gate(gate).wait(now, broker, who);
+    /// `who` waits at the gate until [`Gates::begin_turn`] names it. `shard` is where its work is committed.
+    pub fn wait(&mut self, now: Moment, gate: GateId, broker: BrokerId, who: Waiting, shard: Option<GroupId>) {
+        self.gate(gate).wait(now, broker, who, shard);
         self.due.insert(gate);
     }
 

@@ -1,11 +1,12 @@
 //! One broker's window at a gate, and its queue of waiting clients.
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
 use rookery_base::clock::Moment;
+use rookery_base::ids::GroupId;
 use rookery_base::quota::Window;
 
+use super::waiters::{Order, Waiters};
 use super::{GateId, Waiting};
 use crate::core::keys::ConnKey;
 
@@ -23,8 +24,8 @@ pub(super) struct Share {
     /// When work last began or had to wait.
     pub used: Moment,
     gate: GateId,
-    /// In order of arrival. Connections that have ended are removed at the next tick.
-    queue: VecDeque<Waiting>,
+    /// Connections that have ended are removed at the next tick.
+    queue: Waiters,
     /// Whether waiters are let in until the window is full.
     is_filling: bool,
     newest_first_until: Moment,
@@ -38,7 +39,7 @@ impl Share {
             window: Window::new(gate.floor()),
             used: Moment::default(),
             gate,
-            queue: VecDeque::new(),
+            queue: Waiters::default(),
             is_filling: false,
             newest_first_until: Moment::default(),
             waited: None,
@@ -49,8 +50,8 @@ impl Share {
         self.queue.len()
     }
 
-    pub fn push(&mut self, now: Moment, who: Waiting) {
-        self.queue.push_back(who);
+    pub fn push(&mut self, now: Moment, who: Waiting, shard: Option<GroupId>) {
+        self.queue.push(now, who, shard);
         self.note_waiting(now);
     }
 
@@ -64,7 +65,8 @@ impl Share {
         let has_drained = 4 * self.window.in_flight() <= 3 * self.window.size();
         self.is_filling = self.window.has_room() && (self.is_filling || has_drained);
         while self.is_filling {
-            let who = if now < self.newest_first_until { self.queue.pop_back()? } else { self.queue.pop_front()? };
+            let order = if now < self.newest_first_until { Order::NewestFirst } else { Order::OldestFirst };
+            let who = self.queue.pop(order, self.window.size())?;
             if is_there(who, &still_waits) {
                 return Some(who);
             }
@@ -84,16 +86,14 @@ impl Share {
     pub fn tick(&mut self, now: Moment, target: Duration, still_waits: impl Fn(ConnKey) -> bool) {
         self.window.expire(now, target);
         let before = self.queue.len();
-        self.queue.retain(|who| is_there(*who, &still_waits));
+        self.queue.retain(|who| is_there(who, &still_waits));
         if self.queue.len() < before {
             self.note_given_up(now);
         }
-        if !self.queue.is_empty() {
+        if self.waiters() > 0 {
             return self.note_waiting(now);
         }
-        if self.waited.take_if(|(_, last)| now.since(*last) >= BREAK).is_some() {
-            self.queue.shrink_to_fit();
-        }
+        self.waited.take_if(|(_, last)| now.since(*last) >= BREAK);
     }
 
     pub fn is_overloaded(&self, now: Moment) -> bool {
@@ -101,7 +101,7 @@ impl Share {
     }
 
     pub fn is_unused(&self, now: Moment) -> bool {
-        self.queue.is_empty() && self.window.is_unused() && now.since(self.used) >= KEPT
+        self.waiters() == 0 && self.window.is_unused() && now.since(self.used) >= KEPT
     }
 }
 

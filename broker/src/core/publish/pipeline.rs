@@ -242,7 +242,7 @@ impl Core {
     pub(in crate::core) fn wait_for(&mut self, blocked: Blocked, broker: BrokerId, who: Waiting) -> RouteIndex {
         match blocked {
             Blocked::Gate(gate) => {
-                self.gates.wait(self.clock, gate, broker, who);
+                self.gates.wait(self.clock, gate, broker, who, None);
                 FOR_TURN
             }
             Blocked::Stalled => FOR_TICK,

@@ -108,6 +108,18 @@ fn connects_are_admitted_in_order_and_as_fast_as_they_are_served() {
 }
 
 #[test]
+fn waiting_clients_of_one_shard_are_admitted_together() {
+    let mut w = super::feeds::before_filters();
+    let (_, first) = w.storm(B, 4);
+    for client in ["second/a", "b", "second/c", "d"] {
+        w.now = w.now + Duration::from_millis(1);
+        w.arrive(B, client);
+    }
+    assert_eq!(names(&w.serve(&first[0])), ["second/a", "second/c"]);
+    assert_eq!(names(&w.serve(&first[1])), ["b", "d"]);
+}
+
+#[test]
 fn a_client_that_leaves_while_it_waits_costs_nothing_and_the_newest_is_served_next() {
     let mut w = World::new();
     let (conns, first) = w.storm(B, 10);

@@ -15,8 +15,8 @@ impl Sharding for TwoShards {
         vec![GroupId(1), GroupId(2)]
     }
 
-    fn shard_of(&self, _: BrokerId, _: &str) -> GroupId {
-        GroupId(1)
+    fn shard_of(&self, _: BrokerId, client: &str) -> GroupId {
+        GroupId(if client.starts_with("second/") { 2 } else { 1 })
     }
 
     fn level(&self) -> rookery_base::level::Level {
@@ -29,7 +29,7 @@ impl Sharding for TwoShards {
 }
 
 /// A worker that has yet to get the filters of two shards.
-fn before_filters() -> World {
+pub(super) fn before_filters() -> World {
     let mut w = World::new();
     w.core = Core::new(w.core.worker, w.core.incarnation, 7, Arc::new(TwoShards));
     w.step(Input::InterestComplete);
