@@ -120,6 +120,10 @@ impl Claims {
                 let view = self.read_as_leader(group).await;
                 self.update_leader(|leader| leader.wills_read(group, wills, view.as_ref()));
             }
+            Action::ReadWillsAfterCommit(group, wills) => {
+                let view = self.read_after_commit(group).await;
+                self.update_leader(|leader| leader.wills_read(group, wills, view.as_ref()));
+            }
             Action::ReadEvents(group, brokers) => {
                 let view = self.read_as_leader(group).await;
                 self.update_leader(|leader| leader.events_read(group, brokers, view.as_ref()));
@@ -152,8 +156,19 @@ impl Claims {
 
     /// Reads a shard, linearizably. `None` if this node does not lead it.
     async fn read_as_leader(&self, group: GroupId) -> Option<ShardView> {
+        let before = self.0.consensus.status(group);
         let leads = self.0.consensus.linearize(group).await.is_ok() && self.leads(group);
+        if leads && before.leads {
+            self.0.read_in_term.lock().insert(group, before.term);
+        }
         self.0.shards.view(group).filter(|_| leads)
+    }
+
+    /// See [`Action::ReadWillsAfterCommit`]. Until its first read, a leader may still be applying entries of earlier terms.
+    async fn read_after_commit(&self, group: GroupId) -> Option<ShardView> {
+        let status = self.0.consensus.status(group);
+        let is_current = status.leads && self.0.read_in_term.lock().get(&group) == Some(&status.term);
+        if is_current { self.0.shards.view(group) } else { self.read_as_leader(group).await }
     }
 
     /// Returns whether the command was committed.

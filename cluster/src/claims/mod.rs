@@ -20,6 +20,8 @@ pub(crate) mod testing;
 mod tests;
 #[cfg(test)]
 mod tests_resting;
+#[cfg(test)]
+mod tests_wills;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -87,6 +89,8 @@ struct Inner {
     /// Wakes the task that posts them.
     has_outgoing: Notify,
     leader: Mutex<Leader>,
+    /// For each shard, the last term in which this node has read it linearizably as its leader.
+    read_in_term: Mutex<BTreeMap<GroupId, u64>>,
     notices: Mutex<NoticeQueues>,
     filters_refused: AtomicU64,
     notices_dropped: AtomicU64,
@@ -112,6 +116,7 @@ impl Claims {
             outgoing: Mutex::default(),
             has_outgoing: Notify::new(),
             leader: Mutex::default(),
+            read_in_term: Mutex::default(),
             notices: Mutex::default(),
             consensus,
             meta,

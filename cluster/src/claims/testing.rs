@@ -68,6 +68,8 @@ pub struct World {
     pub notices_lost: Mutex<BTreeSet<NodeId>>,
     /// The number of commands in each batch that was proposed.
     pub batches: Mutex<Vec<(GroupId, usize)>>,
+    /// The group of each linearizable read.
+    pub reads: Mutex<Vec<GroupId>>,
     /// Nodes that are being removed. Their leases are not renewed.
     pub has_left: Mutex<BTreeSet<NodeId>>,
     /// Brokers that were deleted.
@@ -93,6 +95,7 @@ impl World {
             cut: Mutex::default(),
             notices_lost: Mutex::default(),
             batches: Mutex::default(),
+            reads: Mutex::default(),
             has_left: Mutex::default(),
             deleted: Mutex::default(),
             max_sessions: AtomicU32::new(0),
@@ -180,6 +183,7 @@ impl Consensus for SharedLog {
     fn linearize(&self, group: GroupId) -> BoxFuture<'_, Result<LogIndex, ProposeError>> {
         async move {
             tokio::time::sleep(HOP).await;
+            self.0.reads.lock().push(group);
             self.0.leader(group, self.1).map(|_| LogIndex(0)).ok_or(ProposeError::Unavailable)
         }
         .boxed()
@@ -376,6 +380,23 @@ impl WorkerPort for Mailbox {
     }
 }
 
+/// The claim of a client without a session or a will.
+pub fn request(client: &str, nonce: u64) -> ClaimRequest {
+    ClaimRequest {
+        patient: true,
+        epoch_at_arrival: None,
+        broker: BROKER,
+        client: client.into(),
+        nonce: Nonce(nonce),
+        worker: WorkerId(0),
+        clean_start: true,
+        session_expiry: 0,
+        will: None,
+        watched: None,
+        ownership: Default::default(),
+    }
+}
+
 /// One node with one worker.
 pub struct Node {
     pub id: NodeId,
@@ -427,19 +448,7 @@ impl Node {
     }
 
     pub fn claim_session(&self, client: &str, nonce: u64, session_expiry: u32) {
-        self.sessions.claim(ClaimRequest {
-            patient: true,
-            epoch_at_arrival: None,
-            broker: BROKER,
-            client: client.into(),
-            nonce: Nonce(nonce),
-            worker: WorkerId(0),
-            clean_start: true,
-            session_expiry,
-            will: None,
-            watched: None,
-            ownership: Default::default(),
-        });
+        self.sessions.claim(ClaimRequest { session_expiry, ..request(client, nonce) });
     }
 
     pub fn release(&self, client: &str, epoch: Epoch, nonce: u64) {

@@ -62,6 +62,8 @@ pub enum Action {
     ReportStuck(GroupId, Incarnation),
     /// Read the state of a shard, linearizably. Then call [`Leader::wills_read`] with these wills.
     ReadWills(GroupId, Vec<u64>),
+    /// The same right after a commit. That has confirmed the leadership, so one linearizable read in each term is enough.
+    ReadWillsAfterCommit(GroupId, Vec<u64>),
     /// Post a will to a worker, which publishes it. The worker answers by [`Leader::will_published`],
     /// [`Leader::will_timed`] or [`Leader::will_refused`].
     PublishWill {
@@ -141,6 +143,7 @@ impl Leader {
                 }
                 notices.push(notice(effect));
             }
+            actions.extend(self.due_wills(now, group, &view).map(|due| Action::ReadWillsAfterCommit(group, due)));
             self.check_shard(now, group, &view, meta, &mut actions);
         }
         actions.push(Action::Notify(notices));
@@ -174,6 +177,7 @@ impl Leader {
         let mut actions = self.wills.confirm_again();
         let notices = self.revocations.due(now, led, &mut self.stats.repeated);
         for (group, view) in led {
+            actions.extend(self.due_wills(now, *group, view).map(|due| Action::ReadWills(*group, due)));
             self.check_shard(now, *group, view, meta, &mut actions);
         }
         if let Some(by) = incarnation {
@@ -194,6 +198,10 @@ impl Leader {
         actions
     }
 
+    fn due_wills(&mut self, now: Moment, group: GroupId, view: &ShardView) -> Option<Vec<u64>> {
+        Some(self.wills.due(now, group, view)).filter(|due| !due.is_empty())
+    }
+
     fn check_shard(
         &mut self,
         now: Moment,
@@ -202,10 +210,6 @@ impl Leader {
         meta: &impl Metadata,
         actions: &mut Vec<Action>,
     ) {
-        let due = self.wills.due(now, group, view);
-        if !due.is_empty() {
-            actions.push(Action::ReadWills(group, due));
-        }
         self.events.due(now, group, view, actions);
         self.end_incarnations(group, view, meta, actions);
     }
@@ -261,7 +265,7 @@ impl Leader {
 
     /// The shard has answered a proposal about a will, or `committed` is false.
     pub fn will_proposed(&mut self, token: u64, committed: bool) -> Option<Action> {
-        self.wills.proposed(token, committed).map(|group| Action::ReadWills(group, vec![token]))
+        self.wills.proposed(token, committed).map(|group| Action::ReadWillsAfterCommit(group, vec![token]))
     }
 
     /// Takes the state of a shard, or `None` if this node does not lead it any more. Publishes the events of `brokers`

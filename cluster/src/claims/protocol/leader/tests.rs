@@ -109,7 +109,7 @@ fn a_will_is_published_once_and_confirmed_until_its_shard_answers() {
     let timed = Proposal::WillTimed { key: key(), epoch, time: 9 };
     assert_eq!(leader.will_timed(2, Time(9)), tell(2, timed));
     view.will_times.insert((key(), epoch), 9);
-    assert_eq!(leader.will_proposed(2, true), Some(Action::ReadWills(SHARD, vec![2])));
+    assert_eq!(leader.will_proposed(2, true), Some(Action::ReadWillsAfterCommit(SHARD, vec![2])));
     assert_eq!(leader.wills_read(SHARD, vec![2], Some(&view)), [publish(2, Some(Time(9)))]);
     assert_eq!(check(&mut leader, 750, &view, &meta), [], "a worker has it");
     assert_eq!(leader.will_published(2), tell(2, published.clone()));
