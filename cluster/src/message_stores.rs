@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use parking_lot::Mutex;
 use rookery_base::blocking::blocking_io;
@@ -38,6 +39,8 @@ pub struct StoresConfig {
     pub clock: SharedClock,
     /// How often the files are looked after.
     pub upkeep: Upkeep,
+    /// Set while the node's CPU or disk is saturated.
+    pub is_saturated: Arc<AtomicBool>,
     /// Reads the retention from a shard's snapshot.
     pub retention_of: fn(&[u8]) -> io::Result<Retention>,
     /// The other replicas of a shard. `None` if the shard is not placed on this node; then nothing is copied.

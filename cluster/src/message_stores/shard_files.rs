@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,6 +18,10 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use super::{StoresConfig, copies};
+
+/// A merge writes messages once more, at the expense of new ones. So a saturated node postpones merges, until a shard has
+/// so many files to merge.
+pub(super) const MOST_UNMERGED_FILES: usize = 64;
 
 /// How often a store's files are looked after.
 #[derive(Clone, Copy, Debug)]
@@ -147,16 +152,22 @@ impl ShardFiles {
         result.inspect_err(log).ok()
     }
 
-    /// Returns whether all rewrites have succeeded.
+    /// Returns whether all rewrites are done.
     async fn free_space(&self, may_merge: bool) -> bool {
         let Some(rewrites) = self.logged(self.with_store(|store| Ok(store.plan_rewrites())).await) else {
             return false;
         };
-        let mut succeeded = true;
+        let unmerged: usize = rewrites.iter().map(Vec::len).filter(|files| *files > 1).sum();
+        let mut are_done = true;
         for files in rewrites.into_iter().filter(|files| may_merge || files.len() == 1) {
-            succeeded &= self.paced(move |store| store.rewrite(&files)).await;
+            let can_wait = files.len() > 1 && unmerged < MOST_UNMERGED_FILES;
+            if can_wait && self.node.config.is_saturated.load(Ordering::Relaxed) {
+                are_done = false;
+            } else {
+                are_done &= self.paced(move |store| store.rewrite(&files)).await;
+            }
         }
-        succeeded
+        are_done
     }
 
     /// Removes all messages, because the replica has left this node.

@@ -36,11 +36,16 @@ impl PeerChannels for NoPeers {
 }
 
 #[tokio::test]
-async fn after_a_start_finished_files_go_at_once_and_merges_wait() {
-    for (after_start, files) in [(Duration::from_secs(3600), 4), (Duration::ZERO, 1)] {
+async fn after_a_start_and_on_a_saturated_node_finished_files_go_at_once_and_merges_wait() {
+    for (after_start, is_saturated, written, files) in [
+        (Duration::ZERO, false, 5, 1),
+        (Duration::from_secs(3600), false, 5, 4),
+        (Duration::ZERO, true, 5, 4),
+        (Duration::ZERO, true, 1 + shard_files::MOST_UNMERGED_FILES as u64, 2),
+    ] {
         let disk = Arc::new(MemDisk::new(1));
         let before = MessageStore::open(disk.clone(), Path::new(DIR), GroupId(3), Budget::new(1 << 30)).unwrap();
-        for queue in 0..5 {
+        for queue in 0..written {
             before.add_all([(&[queue as u8; 100][..], &[(key(queue, 0), 0)][..])]);
             before.flush(Some(&retention(0..queue + 1))).unwrap();
             before.saved(retention(0..queue + 1), 0);
@@ -56,14 +61,15 @@ async fn after_a_start_finished_files_go_at_once_and_merges_wait() {
             peers: Arc::new(NoPeers),
             clock: Arc::new(SystemClock),
             upkeep: Upkeep { after_start, ..Upkeep::default() },
+            is_saturated: Arc::new(is_saturated.into()),
             retention_of: |_| Ok(Retention::default()),
             other_replicas: Box::new(move |_| round_ended.try_send(()).ok().map(|()| Vec::new())),
         });
         let store = stores.of(GroupId(3)).await.unwrap().store().clone();
-        store.saved(retention(1..5), 0);
+        store.saved(retention(1..written), 0);
         rounds.recv().await.unwrap();
         assert_eq!(store.on_disk().0, files);
-        for queue in 1..5 {
+        for queue in 1..written {
             let read = store.read(key(queue, 0), Amount { messages: 1, bytes: usize::MAX }).unwrap();
             assert_eq!(read, [Message { tag: 0, body: vec![queue as u8; 100].into() }]);
         }
@@ -80,6 +86,7 @@ async fn each_shard_holds_the_nodes_one_lock_while_it_flushes() {
         peers: Arc::new(NoPeers),
         clock: Arc::new(SystemClock),
         upkeep: Upkeep::default(),
+        is_saturated: Arc::default(),
         // A flush calls this on its own thread.
         retention_of: |_| match NODE.with(|node| node.get().unwrap().flushing.is_locked()) {
             true => Ok(retention(0..1)),

@@ -152,6 +152,7 @@ impl Host for SimulatedHost {
             self.replicas.check_log(self.node, group, &*shards.group(group));
         }
         let stores = Arc::new(Stores {
+            is_saturated: Arc::default(),
             metadata,
             shards,
             retained,

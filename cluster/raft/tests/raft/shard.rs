@@ -51,6 +51,7 @@ impl Storage {
             peers,
             clock: Arc::new(SystemClock),
             upkeep: self.upkeep,
+            is_saturated: Arc::default(),
             retention_of,
             other_replicas: Box::new(move |_| Some((1..=3).map(NodeId).filter(|other| *other != node).collect())),
         })

@@ -1,6 +1,7 @@
-//! Measures what loads this node and what limits it, for the status and the metrics.
+//! Measures what loads this node and what limits it, for the status, the metrics, and work that can wait.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use rookery_base::disk::PacedDisk;
@@ -19,7 +20,7 @@ use super::cells::Cells;
 const MEASURE_EVERY: Duration = Duration::from_secs(2);
 
 /// Runs for ever.
-pub async fn watch(admin: Arc<Admin>, host: Arc<dyn Host>, disk: PacedDisk) {
+pub async fn watch(admin: Arc<Admin>, host: Arc<dyn Host>, disk: PacedDisk, is_saturated: Arc<AtomicBool>) {
     let clock = host.clock();
     let (mut cpu_time, mut threads) = (Duration::ZERO, ThreadTimes::new());
     loop {
@@ -28,12 +29,14 @@ pub async fn watch(admin: Arc<Admin>, host: Arc<dyn Host>, disk: PacedDisk) {
         let threads_before = std::mem::replace(&mut threads, host.thread_times(&mut cpu_time));
         let elapsed = clock.now().since(began);
         let percent = |busy: Duration| (100.0 * busy.div_duration_f64(elapsed).min(1.0)) as u32;
-        admin.links.set_load(Load {
+        let load = Load {
             cpu_percent: percent(thread_times::busiest(&threads_before, &threads)),
             disk_percent: percent(disk.busy_time().saturating_sub(disk_before)),
             overload: overload(backlog(&admin.cells)),
             shortages: shortages(&admin.cells),
-        });
+        };
+        is_saturated.store(load.bottleneck().is_some(), Ordering::Relaxed);
+        admin.links.set_load(load);
     }
 }
 

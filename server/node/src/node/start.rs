@@ -277,7 +277,7 @@ impl Node {
         tasks.spawn(drain::follow(admin.clone()));
         tasks.spawn(history::record(admin.clone()));
         tasks.spawn(sys_totals::collect(admin.clone()));
-        tasks.spawn(load::watch(admin.clone(), host.clone(), stores.paced.clone()));
+        tasks.spawn(load::watch(admin.clone(), host.clone(), stores.paced.clone(), stores.is_saturated.clone()));
         tasks.spawn(recovery::follow(files.node, metadata.clone(), groups.clone()));
         keep_certificate(&mut tasks, config, tls, &authority);
         tasks.spawn(latency_warning::watch(files.node, metadata.clone(), peers.distances()));

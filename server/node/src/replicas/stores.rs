@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use parking_lot::Mutex;
 use rookery_base::clock::SharedClock;
@@ -33,6 +34,8 @@ pub struct Stores {
     pub disk: SharedDisk,
     /// The same disk. Snapshots and files of queued messages use it in the background.
     pub paced: PacedDisk,
+    /// See [`StoresConfig::is_saturated`].
+    pub is_saturated: Arc<AtomicBool>,
     /// The folder of the snapshots.
     pub snapshots: PathBuf,
     /// The folder of the queued messages.
@@ -69,6 +72,7 @@ impl Stores {
             homes: (data.join("homes"), config),
             disk,
             paced,
+            is_saturated: Arc::default(),
             snapshots: data.join("snapshots"),
             queues: data.join("queues"),
         })
@@ -108,6 +112,7 @@ impl Stores {
             peers,
             clock: clock.clone(),
             upkeep: Upkeep::default(),
+            is_saturated: self.is_saturated.clone(),
             retention_of,
             other_replicas: Box::new(other_replicas),
         })
