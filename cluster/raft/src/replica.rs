@@ -49,7 +49,7 @@ pub(crate) struct Replica {
     peers: Peers,
     signals: Arc<Signals>,
     node_heartbeats: Arc<NodeHeartbeats>,
-    hand_overs: watch::Sender<()>,
+    catch_ups: watch::Sender<()>,
 }
 
 /// Where a replica stands.
@@ -110,13 +110,13 @@ impl Replica {
             (Machine::new(group, config.machine, file, signals.clone(), sizes), Store::new(config.log.clone()));
         let (clock, log, progress) = (node_heartbeats.clock().clone(), config.log, store.progress());
         let network = Network { me, group, peers: peers.clone(), clock, log, progress, signals: signals.clone() };
-        let hand_overs = store.hand_overs();
+        let catch_ups = store.catch_ups();
         let raft = Raft::new(me.0, openraft, network, store, machine).await;
         let raft = raft.map_err(|error| {
             let why = signals.stopped.lock().clone().unwrap_or_else(|| error.to_string());
             StartError::Replica { group, why }
         })?;
-        Ok(Self { me, group, raft, files: config.files, peers, signals, node_heartbeats, hand_overs })
+        Ok(Self { me, group, raft, files: config.files, peers, signals, node_heartbeats, catch_ups })
     }
 
     /// Asks for snapshots and purges the log when the state machine says so. Tells `node_heartbeats` when the role of
@@ -273,6 +273,11 @@ impl Replica {
             }
             Err(RaftError::Fatal(_)) => Err(ProposeError::Stopped(self.stopped())),
         }
+    }
+
+    /// Sends the followers the entries and commits that were held back to save requests.
+    pub(crate) fn let_followers_catch_up(&self) {
+        self.catch_ups.send_replace(());
     }
 
     /// Waits until `index` is applied here.

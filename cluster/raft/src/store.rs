@@ -27,7 +27,7 @@ pub(crate) struct Store {
     log: Arc<dyn GroupLog>,
     appended: watch::Sender<u64>,
     committed: watch::Sender<u64>,
-    hand_overs: watch::Sender<()>,
+    catch_ups: watch::Sender<()>,
 }
 
 /// How far a log has come.
@@ -37,27 +37,27 @@ pub(crate) struct Progress {
     pub(crate) appended: watch::Receiver<u64>,
     /// The index of the last entry that was committed since the replica started.
     pub(crate) committed: watch::Receiver<u64>,
-    /// Changes when the leader hands its group over. No entry is committed until the successor has them all.
-    pub(crate) hand_overs: watch::Receiver<()>,
+    /// Changes when the followers need all entries now: the leader hands its group over, or a follower wants to read.
+    pub(crate) catch_ups: watch::Receiver<()>,
 }
 
 impl Store {
     pub(crate) fn new(log: Arc<dyn GroupLog>) -> Self {
         let appended = watch::Sender::new(log.state().last.map_or(0, |last| last.0));
-        Self { log, appended, committed: watch::Sender::new(0), hand_overs: watch::Sender::new(()) }
+        Self { log, appended, committed: watch::Sender::new(0), catch_ups: watch::Sender::new(()) }
     }
 
     pub(crate) fn progress(&self) -> Progress {
         Progress {
             appended: self.appended.subscribe(),
             committed: self.committed.subscribe(),
-            hand_overs: self.hand_overs.subscribe(),
+            catch_ups: self.catch_ups.subscribe(),
         }
     }
 
-    /// See [`Progress::hand_overs`].
-    pub(crate) fn hand_overs(&self) -> watch::Sender<()> {
-        self.hand_overs.clone()
+    /// See [`Progress::catch_ups`].
+    pub(crate) fn catch_ups(&self) -> watch::Sender<()> {
+        self.catch_ups.clone()
     }
 
     fn read(&self, from: u64, to: u64) -> io::Result<Vec<Entry>> {

@@ -1,17 +1,12 @@
 //! The appends of one leader to one follower. Over a distance several are in flight, up to a window of bytes.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
-
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, Fuse, FuturesOrdered, Stream, StreamExt};
 use openraft::errors::RPCError;
 use rookery_base::clock::Moment;
-use tokio::time::timeout;
 
+use super::pause::{Confirmed, Pause};
 use super::window::Window;
-use super::{commits, spare};
 use crate::store::Progress;
 use crate::types::{AppendRequest, AppendResponse, AppendResult, LogId, Types, command_bytes};
 
@@ -38,29 +33,25 @@ pub(crate) trait Follower: Send {
     fn send(&self, request: &AppendRequest) -> BoxFuture<'static, Sent<AppendResponse>>;
 }
 
-/// Sends `requests`, and yields the answers in their order. A request waits for up to `linger` if it has no entries
-/// ([`commits`]), or if the follower is [`spare`].
+/// Sends `requests`, and yields the answers in their order. `may_pause`: see [`Pause`].
 pub(crate) fn send<'a>(
     follower: impl Follower + 'a,
     requests: impl Stream<Item = AppendRequest> + Send + Unpin + 'static,
     log: Progress,
-    linger: Duration,
+    may_pause: bool,
 ) -> BoxStream<'a, Sent<AppendResult>> {
-    let has_paused = Arc::new(AtomicBool::new(false));
-    let paused = has_paused.clone();
-    let linger_now = move || if paused.swap(false, Ordering::Relaxed) { Duration::ZERO } else { linger };
     let appends = Appends {
         follower,
-        requests: commits::merged(requests, |request| request.entries.is_empty(), linger_now).fuse(),
+        requests: requests.boxed().fuse(),
         log,
-        linger,
-        spare: None,
-        has_paused,
+        may_pause,
+        pause: None,
         window: Window::default(),
         unsent: None,
         in_flight: FuturesOrdered::new(),
         bytes: 0,
         last_sent: 0,
+        was_last_empty: false,
     };
     stream::unfold(appends, async |mut appends| Some((appends.next_answer().await?, appends))).boxed()
 }
@@ -69,11 +60,8 @@ struct Appends<F> {
     follower: F,
     requests: Fuse<BoxStream<'static, AppendRequest>>,
     log: Progress,
-    linger: Duration,
-    /// How long the next request may wait, if the follower is [`spare`].
-    spare: Option<spare::Wait>,
-    /// Whether it has waited for that reason. The news of a commit then does not wait a second time.
-    has_paused: Arc<AtomicBool>,
+    may_pause: bool,
+    pause: Option<Pause>,
     window: Window,
     unsent: Option<AppendRequest>,
     in_flight: FuturesOrdered<BoxFuture<'static, (Request, Sent<AppendResponse>)>>,
@@ -81,6 +69,8 @@ struct Appends<F> {
     bytes: usize,
     /// Index of the last entry that was sent.
     last_sent: u64,
+    /// Whether the last request had no entries.
+    was_last_empty: bool,
 }
 
 /// What is remembered of a request in flight.
@@ -93,9 +83,9 @@ struct Request {
 
 impl<F: Follower> Appends<F> {
     async fn next_answer(&mut self) -> Option<Sent<AppendResult>> {
-        if let Some(wait) = self.spare.take().filter(|_| !self.linger.is_zero()) {
-            let _ = timeout(wait.longest, spare::until_needed(&mut self.log, wait.commit)).await;
-            self.has_paused.store(true, Ordering::Relaxed);
+        let pause = self.pause.take();
+        if let Some(pause) = pause {
+            pause.wait(&mut self.log).await;
         }
         loop {
             let pace = self.follower.pace();
@@ -121,30 +111,42 @@ impl<F: Follower> Appends<F> {
                     self.window.answered(request.bytes, took, self.bytes);
                     self.bytes -= request.bytes;
                     let result = answer.and_then(|answer| answer.result(request.prev, request.last));
-                    let is_spare = matches!((pace, &result), (Pace::OneAtATime(_), Ok(Ok(_))))
-                        && self.in_flight.is_empty()
-                        && self.unsent.is_none()
-                        && spare::is_spare(&self.log, self.last_sent, request.bytes);
-                    self.spare = is_spare.then(|| spare::Wait::after(took, self.linger));
+                    if request.bytes > 0 && matches!(result, Ok(Ok(_))) {
+                        let is_near = matches!(pace, Pace::OneAtATime(_));
+                        self.plan_pause(Confirmed { last: self.last_sent, bytes: request.bytes, took, is_near });
+                    }
                     // openraft reads the answers of a closed stream to their end, but the rest need not be sent.
                     self.unsent.take_if(|_| !matches!(result, Ok(Ok(_))));
                     return Some(result);
                 }
-                Some(request) = next_request, if has_room => self.unsent = Some(request),
+                Some(request) = next_request, if has_room => {
+                    // openraft may not have seen the entry that has ended the pause. Its request has the same news.
+                    let is_outdated = request.entries.is_empty() && *self.log.appended.borrow() > last_sent;
+                    self.unsent = (pause.is_none() || !is_outdated).then_some(request);
+                }
                 else => return None,
             }
         }
     }
 
+    fn plan_pause(&mut self, request: Confirmed) {
+        if self.may_pause && self.in_flight.is_empty() && self.unsent.is_none() {
+            self.pause = Some(Pause::after(self.follower.now(), request, *self.log.committed.borrow()));
+        }
+    }
+
     fn has_room(&self, pace: Pace) -> bool {
         let is_within_window = self.bytes < self.window.bytes() && self.in_flight.len() < WINDOW_REQUESTS;
-        self.in_flight.is_empty() || matches!(pace, Pace::Pipelined) && is_within_window
+        // Nobody waits for the news of a commit, so it must not delay an entry.
+        let is_only_news = self.may_pause && self.was_last_empty && self.in_flight.len() == 1;
+        self.in_flight.is_empty() || is_only_news || matches!(pace, Pace::Pipelined) && is_within_window
     }
 
     fn send(&mut self, request: &AppendRequest) {
         let (prev, bytes) = (request.prev_log_id, request.entries.iter().map(command_bytes).sum());
         let last = request.last_log_id();
         self.bytes += bytes;
+        self.was_last_empty = request.entries.is_empty();
         self.last_sent = last.map_or(0, |last| last.index());
         let sent = Request { prev, last, bytes, at: self.follower.now() };
         let answer = self.follower.send(request);

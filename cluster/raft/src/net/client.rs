@@ -20,7 +20,7 @@ use crate::codec::BadBytes;
 use crate::machine::Signals;
 use crate::net::appends::{self, Follower, Pace, Sent};
 use crate::net::link::{CallError, Link};
-use crate::net::{commits, snapshot, window, wire};
+use crate::net::{snapshot, window, wire};
 use crate::peers::Peers;
 use crate::store::Progress;
 use crate::types::{
@@ -151,8 +151,8 @@ impl RaftNetworkV2<Types> for Client {
         S: Stream<Item = AppendRequest> + Send + Unpin + 'static,
     {
         // Nodes act on the metadata as soon as they know it. Heartbeats have no entries to wait for.
-        let linger = if self.is_bulk() { commits::LINGER } else { Duration::ZERO };
-        Box::pin(ready(Ok(appends::send(&*self, requests, self.network.progress.clone(), linger))))
+        let may_pause = self.is_bulk();
+        Box::pin(ready(Ok(appends::send(&*self, requests, self.network.progress.clone(), may_pause))))
     }
 
     async fn vote(&mut self, rpc: VoteRequest, option: RPCOption) -> Sent<VoteResponse> {

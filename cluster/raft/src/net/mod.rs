@@ -3,10 +3,9 @@
 
 mod appends;
 pub(crate) mod client;
-mod commits;
 pub(crate) mod link;
+mod pause;
 pub(crate) mod service;
 pub(crate) mod snapshot;
-mod spare;
 mod window;
 pub(crate) mod wire;

@@ -219,6 +219,7 @@ async fn call_raft(replica: &Replica, peer: NodeId, kind: CallKind, body: &Bytes
             Standing::Stopped(why) => return Err(stopped(why)),
         })),
         CallKind::ReadIndex => {
+            replica.let_followers_catch_up();
             let answer: Result<_, ProposeError> = replica.read_index().boxed().await;
             answer.map(|answer| wire::answer_to_bytes(&answer)).map_err(stopped)
         }

@@ -100,7 +100,7 @@ impl Replica {
         };
         self.node_heartbeats.hand_over(self.group, term);
         self.raft.trigger().transfer_leader(to.0).await.map_err(|_| ProposeError::Stopped(self.stopped()))?;
-        self.hand_overs.send_replace(());
+        self.let_followers_catch_up();
         // A leader that has left the group never hears of its successor. It goes on leading for a moment, in which
         // a caller would only transfer again.
         let left = |m: &RaftMetrics<Types>| m.membership_config.membership().get_node(&self.me.0).is_none();

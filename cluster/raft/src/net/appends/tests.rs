@@ -1,5 +1,7 @@
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::FutureExt;
 use openraft::EntryPayload;
@@ -10,8 +12,7 @@ use tokio::time::sleep;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::*;
-use crate::net::commits::LINGER;
-use crate::net::spare::COMMIT_TIMEOUT;
+use crate::net::pause::{COMMIT_TIMEOUT, DISTANT_PAUSE, MOST_COMMITS, NEAR_PAUSE, Until};
 use crate::net::window::LEAST;
 use crate::types::{Batch, Entry, LeaderId, Vote};
 
@@ -42,23 +43,23 @@ struct Leader {
     requests: mpsc::Sender<AppendRequest>,
     appended: watch::Sender<u64>,
     committed: watch::Sender<u64>,
-    hand_overs: watch::Sender<()>,
+    catch_ups: watch::Sender<()>,
     unanswered: Unanswered,
     answers: BoxStream<'static, Sent<AppendResult>>,
 }
 
 impl Leader {
     fn new(pace: Pace) -> Self {
-        Self::lingering(pace, Duration::ZERO)
+        Self::with_pauses(pace, false)
     }
 
-    fn lingering(pace: Pace, linger: Duration) -> Self {
+    fn with_pauses(pace: Pace, may_pause: bool) -> Self {
         let ((requests, made), unanswered) = (mpsc::channel(100), Unanswered::default());
         let (appended, committed) = (watch::Sender::new(0), watch::Sender::new(0));
-        let (hand_overs, handed) = watch::channel(());
-        let log = Progress { appended: appended.subscribe(), committed: committed.subscribe(), hand_overs: handed };
-        let answers = send((pace, unanswered.clone()), ReceiverStream::new(made), log, linger);
-        Self { requests, appended, committed, hand_overs, unanswered, answers }
+        let (catch_ups, handed) = watch::channel(());
+        let log = Progress { appended: appended.subscribe(), committed: committed.subscribe(), catch_ups: handed };
+        let answers = send((pace, unanswered.clone()), ReceiverStream::new(made), log, may_pause);
+        Self { requests, appended, committed, catch_ups, unanswered, answers }
     }
 
     /// The follower confirms entry 1, of so many bytes, when the log is committed up to `committed`.
@@ -164,18 +165,18 @@ const NEAR: Pace = Pace::OneAtATime(usize::MAX);
 
 #[tokio::test(start_paused = true)]
 async fn a_spare_follower_gets_its_entries_later_while_the_others_commit_them() {
-    let mut leader = Leader::lingering(NEAR, LINGER).with_second_entry(10, 1);
+    let mut leader = Leader::with_pauses(NEAR, true).with_second_entry(10, 1);
     assert_eq!(leader.in_flight(), []);
     leader.committed.send_replace(2);
-    sleep(LINGER / 2).await;
+    sleep(NEAR_PAUSE / 2).await;
     assert_eq!(leader.in_flight(), []);
-    sleep(LINGER / 2).await;
+    sleep(NEAR_PAUSE / 2).await;
     assert_eq!(leader.in_flight(), [(1, 1)]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_spare_follower_takes_over_when_a_commit_is_late() {
-    let mut leader = Leader::lingering(NEAR, LINGER).with_second_entry(10, 1);
+    let mut leader = Leader::with_pauses(NEAR, true).with_second_entry(10, 1);
     assert_eq!(leader.in_flight(), []);
     sleep(COMMIT_TIMEOUT).await;
     assert_eq!(leader.in_flight(), [(1, 1)]);
@@ -188,38 +189,71 @@ async fn a_spare_follower_takes_over_when_a_commit_is_late() {
 
 #[tokio::test(start_paused = true)]
 async fn a_spare_follower_gets_its_entries_when_the_leader_hands_over() {
-    let mut leader = Leader::lingering(NEAR, LINGER).with_second_entry(10, 1);
+    let mut leader = Leader::with_pauses(NEAR, true).with_second_entry(10, 1);
     leader.committed.send_replace(2);
     assert_eq!(leader.in_flight(), []);
-    leader.hand_overs.send_replace(());
+    leader.catch_ups.send_replace(());
     assert_eq!(leader.in_flight(), [(1, 1)]);
 }
 
 #[test]
-fn a_spare_follower_waits_longer_on_a_busy_machine_up_to_a_limit() {
-    let waits = [1, 30, 5000].map(|millis| spare::Wait::after(Duration::from_millis(millis), LINGER));
-    assert_eq!(waits.map(|it| (it.longest.as_millis(), it.commit.as_millis())), [(40, 3), (120, 60), (400, 200)]);
+fn spare_followers_of_all_groups_end_their_pauses_together_and_later_on_a_busy_machine() {
+    let millis = Duration::from_millis;
+    for (now, took, end, commit) in [(10, 1, 200, 10), (150, 1, 200, 10), (150, 30, 400, 60), (150, 5000, 400, 200)] {
+        let request = Confirmed { last: 1, bytes: 10, took: millis(took), is_near: true };
+        let expected = Pause { longest: millis(end - now), until: Until::LateCommit(millis(commit)) };
+        assert_eq!(Pause::after(Moment(millis(now)), request, 1), expected);
+    }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_spare_follower_learns_of_a_commit_as_soon_as_the_others() {
-    for committed in [0, 1] {
-        let mut leader = Leader::lingering(NEAR, LINGER).with_first_entry(10, committed);
+async fn a_spare_follower_lags_by_a_limited_number_of_commits() {
+    let mut leader = Leader::with_pauses(NEAR, true).with_first_entry(10, 1);
+    for index in 2..2 + MOST_COMMITS {
+        leader.request(index..=index, 10);
+        assert_eq!(leader.in_flight(), []);
+        leader.committed.send_replace(index);
+    }
+    assert_eq!(leader.in_flight(), [(1, 1)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_news_of_a_commit_goes_with_the_next_entry() {
+    let mut leader = Leader::with_pauses(NEAR, true).with_first_entry(10, 0);
+    leader.commit();
+    assert_eq!(leader.in_flight(), []);
+    sleep(NEAR_PAUSE / 2).await;
+    assert_eq!(leader.in_flight(), []);
+    leader.request(2..=2, 10);
+    assert_eq!(leader.in_flight(), [(1, 1)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_a_next_entry_each_follower_learns_of_a_commit_after_its_pause() {
+    for (pace, committed, pause) in [(NEAR, 0, NEAR_PAUSE), (NEAR, 1, NEAR_PAUSE), (Pace::Pipelined, 0, DISTANT_PAUSE)]
+    {
+        let mut leader = Leader::with_pauses(pace, true).with_first_entry(10, committed);
         leader.commit();
         assert_eq!(leader.in_flight(), []);
-        sleep(LINGER).await;
+        sleep(pause).await;
         assert_eq!(leader.in_flight(), [(1, 0)]);
+        leader.request(2..=2, 10);
+        assert_eq!(leader.in_flight(), [(1, 0), (1, 1)], "the next entry does not wait for that answer");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn other_followers_get_their_entries_at_once() {
-    for (why, pace, linger, bytes, committed) in [
-        ("the commit needed it", NEAR, LINGER, 10, 0),
-        ("it catches up", NEAR, LINGER, 1 << 20, 1),
-        ("it is far away", Pace::Pipelined, LINGER, 10, 1),
-        ("it has the metadata", NEAR, Duration::ZERO, 10, 1),
+    for (why, pace, may_pause, bytes, committed) in [
+        ("the commit needed it", NEAR, true, 10, 0),
+        ("it catches up", NEAR, true, 1 << 20, 1),
+        ("it is far away", Pace::Pipelined, true, 10, 1),
+        ("it has the metadata", NEAR, false, 10, 1),
     ] {
-        assert_eq!(Leader::lingering(pace, linger).with_second_entry(bytes, committed).in_flight(), [(1, 1)], "{why}");
+        assert_eq!(
+            Leader::with_pauses(pace, may_pause).with_second_entry(bytes, committed).in_flight(),
+            [(1, 1)],
+            "{why}"
+        );
     }
 }
