@@ -4,6 +4,7 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
@@ -26,6 +27,7 @@ const READ_ENTRIES: usize = 16;
 pub(crate) struct Store {
     log: Arc<dyn GroupLog>,
     appended: watch::Sender<u64>,
+    appended_bytes: Arc<AtomicUsize>,
     committed: watch::Sender<u64>,
     catch_ups: watch::Sender<()>,
 }
@@ -35,6 +37,8 @@ pub(crate) struct Store {
 pub(crate) struct Progress {
     /// The index of the last entry that was appended.
     pub(crate) appended: watch::Receiver<u64>,
+    /// The bytes of all entries that were appended since the replica started. It wraps.
+    pub(crate) appended_bytes: Arc<AtomicUsize>,
     /// The index of the last entry that was committed since the replica started.
     pub(crate) committed: watch::Receiver<u64>,
     /// Changes when the followers need all entries now: the leader hands its group over, or a follower wants to read.
@@ -44,12 +48,19 @@ pub(crate) struct Progress {
 impl Store {
     pub(crate) fn new(log: Arc<dyn GroupLog>) -> Self {
         let appended = watch::Sender::new(log.state().last.map_or(0, |last| last.0));
-        Self { log, appended, committed: watch::Sender::new(0), catch_ups: watch::Sender::new(()) }
+        Self {
+            log,
+            appended,
+            appended_bytes: Arc::default(),
+            committed: watch::Sender::new(0),
+            catch_ups: watch::Sender::new(()),
+        }
     }
 
     pub(crate) fn progress(&self) -> Progress {
         Progress {
             appended: self.appended.subscribe(),
+            appended_bytes: self.appended_bytes.clone(),
             committed: self.committed.subscribe(),
             catch_ups: self.catch_ups.subscribe(),
         }
@@ -203,6 +214,7 @@ impl RaftLogStorage<Types> for Store {
         let encoded = |entry: Entry| (LogIndex(entry.log_id.index()), codec::entry_to_bytes(&entry));
         let entries: Vec<_> = entries.into_iter().map(encoded).collect();
         let last = entries.last().map(|(index, _)| index.0);
+        self.appended_bytes.fetch_add(entries.iter().map(|(_, bytes)| bytes.len()).sum(), Ordering::Relaxed);
         self.log.append(entries, Box::new(move |result| callback.io_completed(result)));
         if let Some(last) = last {
             self.appended.send_replace(last);

@@ -4,6 +4,7 @@
 //! with the entry, and one with the news of its commit. So that news waits for the next entry. And a follower that has
 //! confirmed entries after their commit is *spare*: its next entries gather while the others commit them.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use rookery_base::clock::Moment;
@@ -18,10 +19,8 @@ pub(super) const NEAR_PAUSE: Duration = Duration::from_millis(200);
 pub(super) const DISTANT_PAUSE: Duration = Duration::from_millis(40);
 /// How long the others may take for one commit before the spare follower gets its entries, at least.
 pub(super) const COMMIT_TIMEOUT: Duration = Duration::from_millis(10);
-/// A spare follower gets its entries after so many commits, while they are still in the log's cache.
-pub(super) const MOST_COMMITS: u64 = 32;
-/// After a request of this size, a larger one would save little. The follower may also be catching up.
-const SMALL_BYTES: usize = 16 << 10;
+/// A larger request would save little, and its burst of work would delay the groups that the follower leads.
+pub(super) const SMALL_BYTES: usize = 16 << 10;
 /// A follower that has taken longer for its last request waits no longer because of that.
 const SLOWEST: Duration = Duration::from_millis(100);
 
@@ -46,7 +45,7 @@ pub(super) struct Pause {
 pub(super) enum Until {
     /// The log has an entry after this index.
     EntryAfter(u64),
-    /// A commit takes longer than this.
+    /// A commit takes longer than this, or [`SMALL_BYTES`] have gathered.
     LateCommit(Duration),
 }
 
@@ -68,11 +67,11 @@ impl Pause {
 
     /// Also returns when the followers must catch up, or the log is closed.
     pub(super) async fn wait(self, log: &mut Progress) {
-        let Progress { appended, committed, catch_ups } = log;
+        let Progress { appended, appended_bytes, committed, catch_ups } = log;
         let needed = async {
             match self.until {
                 Until::EntryAfter(index) => _ = appended.wait_for(|last| *last > index).await,
-                Until::LateCommit(limit) => until_late(appended, committed, limit).await,
+                Until::LateCommit(limit) => gather(appended, appended_bytes, committed, limit).await,
             }
         };
         tokio::select! {
@@ -84,10 +83,19 @@ impl Pause {
     }
 }
 
-async fn until_late(appended: &mut watch::Receiver<u64>, commits: &mut watch::Receiver<u64>, limit: Duration) {
+async fn gather(
+    appended: &mut watch::Receiver<u64>,
+    bytes: &AtomicUsize,
+    commits: &mut watch::Receiver<u64>,
+    limit: Duration,
+) {
     let mut committed = *commits.borrow();
-    for _ in 0..MOST_COMMITS {
+    let bytes_before = bytes.load(Ordering::Relaxed);
+    loop {
         let Ok(last) = appended.wait_for(|last| *last > committed).await.map(|last| *last) else { return };
+        if bytes.load(Ordering::Relaxed).wrapping_sub(bytes_before) >= SMALL_BYTES {
+            return;
+        }
         let Ok(Ok(index)) = timeout(limit, commits.wait_for(|index| *index >= last)).await else { return };
         committed = *index;
     }

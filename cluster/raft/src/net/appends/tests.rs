@@ -1,6 +1,7 @@
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -12,7 +13,7 @@ use tokio::time::sleep;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::*;
-use crate::net::pause::{COMMIT_TIMEOUT, DISTANT_PAUSE, MOST_COMMITS, NEAR_PAUSE, Until};
+use crate::net::pause::{COMMIT_TIMEOUT, DISTANT_PAUSE, NEAR_PAUSE, SMALL_BYTES, Until};
 use crate::net::window::LEAST;
 use crate::types::{Batch, Entry, LeaderId, Vote};
 
@@ -42,6 +43,7 @@ impl Follower for (Pace, Unanswered) {
 struct Leader {
     requests: mpsc::Sender<AppendRequest>,
     appended: watch::Sender<u64>,
+    appended_bytes: Arc<AtomicUsize>,
     committed: watch::Sender<u64>,
     catch_ups: watch::Sender<()>,
     unanswered: Unanswered,
@@ -57,9 +59,15 @@ impl Leader {
         let ((requests, made), unanswered) = (mpsc::channel(100), Unanswered::default());
         let (appended, committed) = (watch::Sender::new(0), watch::Sender::new(0));
         let (catch_ups, handed) = watch::channel(());
-        let log = Progress { appended: appended.subscribe(), committed: committed.subscribe(), catch_ups: handed };
+        let appended_bytes = Arc::<AtomicUsize>::default();
+        let log = Progress {
+            appended: appended.subscribe(),
+            appended_bytes: appended_bytes.clone(),
+            committed: committed.subscribe(),
+            catch_ups: handed,
+        };
         let answers = send((pace, unanswered.clone()), ReceiverStream::new(made), log, may_pause);
-        Self { requests, appended, committed, catch_ups, unanswered, answers }
+        Self { requests, appended, appended_bytes, committed, catch_ups, unanswered, answers }
     }
 
     /// The follower confirms entry 1, of so many bytes, when the log is committed up to `committed`.
@@ -82,6 +90,7 @@ impl Leader {
     /// Has a request ready with these entries, of so many bytes each.
     fn request(&self, indexes: RangeInclusive<u64>, bytes: usize) {
         let (vote, prev_log_id) = (Vote::from_leader_id(LeaderId::new(1, 1), true), Some(id(indexes.start() - 1)));
+        self.appended_bytes.fetch_add(indexes.clone().count() * bytes, Ordering::Relaxed);
         self.appended.send_replace(*indexes.end());
         let entry =
             |index| Entry { log_id: id(index), payload: EntryPayload::Normal(Batch(vec![vec![0; bytes].into()])) };
@@ -207,12 +216,12 @@ fn spare_followers_of_all_groups_end_their_pauses_together_and_later_on_a_busy_m
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_spare_follower_lags_by_a_limited_number_of_commits() {
+async fn a_spare_follower_lags_by_a_limited_number_of_bytes() {
     let mut leader = Leader::with_pauses(NEAR, true).with_first_entry(10, 1);
-    for index in 2..2 + MOST_COMMITS {
-        leader.request(index..=index, 10);
+    for index in 2..6 {
         assert_eq!(leader.in_flight(), []);
-        leader.committed.send_replace(index);
+        leader.committed.send_replace(index - 1);
+        leader.request(index..=index, SMALL_BYTES / 4);
     }
     assert_eq!(leader.in_flight(), [(1, 1)]);
 }
