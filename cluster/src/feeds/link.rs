@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use parking_lot::Mutex;
 use rookery_base::backoff::Backoff;
+use rookery_base::consensus::GroupStatus;
 use rookery_base::ids::{GroupId, NodeId, Nonce, WorkerId};
 use rookery_base::level::Level;
 use rookery_shard::worker_api::{
@@ -143,11 +144,8 @@ impl Link {
         let backoff = BACKOFF.with_jitter(own.node.0 ^ u64::from(self.shard.0) << 32);
         loop {
             let (status, replicas) = (consensus.status(self.shard), meta.replicas(self.shard));
-            // A node without a replica may not know the leader, or know a former one.
-            let guess = || replicas.get(failures as usize % replicas.len().max(1)).copied();
-            let leader = status.leader.filter(|_| status.replica || failures == 0).or_else(guess);
             let mut has_worked = false;
-            if let Some(leader) = leader {
+            if let Some(leader) = node_to_ask(own.node, &status, &replicas, failures) {
                 let is_other = |now: Option<NodeId>| now.is_some_and(|now| now != leader) && now != status.leader;
                 tokio::select! {
                     () = self.follow(leader, &mut has_worked) => {}
@@ -305,5 +303,32 @@ impl Link {
             }
         }
         Ok(())
+    }
+}
+
+/// The node that may lead the shard, after so many links have failed. A node without a replica may know only a former
+/// leader. So may one whose replica has left the group, which runs for some seconds more.
+fn node_to_ask(own: NodeId, status: &GroupStatus, replicas: &[NodeId], failures: u32) -> Option<NodeId> {
+    if status.leader.is_some() && status.replica && replicas.contains(&own) {
+        return status.leader;
+    }
+    let others = replicas.iter().copied().filter(|node| Some(*node) != status.leader);
+    let candidates = Vec::from_iter(status.leader.into_iter().chain(others));
+    Some(candidates[(failures as usize).checked_rem(candidates.len())?])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replica_that_has_left_its_group_does_not_insist_on_its_last_leader() {
+        let status = GroupStatus { leader: Some(NodeId(5)), replica: true, ..GroupStatus::default() };
+        let asked = |replicas: [u64; 3]| {
+            [0, 1, 2, 3].map(|failures| node_to_ask(NodeId(3), &status, &replicas.map(NodeId), failures).unwrap().0)
+        };
+        assert_eq!(asked([1, 3, 5]), [5, 5, 5, 5]);
+        assert_eq!(asked([1, 2, 5]), [5, 1, 2, 5]);
+        assert_eq!(asked([1, 2, 4]), [5, 1, 2, 4], "the leader may be leaving too");
     }
 }
