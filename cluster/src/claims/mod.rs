@@ -89,7 +89,7 @@ struct Inner {
     /// Wakes the task that posts them.
     has_outgoing: Notify,
     leader: Mutex<Leader>,
-    /// For each shard, the last term in which this node has read it linearizably as its leader.
+    /// The term of this node's last linearizable read as the leader, by shard.
     read_in_term: Mutex<BTreeMap<GroupId, u64>>,
     notices: Mutex<NoticeQueues>,
     filters_refused: AtomicU64,

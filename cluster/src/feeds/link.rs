@@ -307,7 +307,8 @@ impl Link {
 }
 
 /// The node that may lead the shard, after so many links have failed. A node without a replica may know only a former
-/// leader. So may one whose replica has left the group, which runs for some seconds more.
+/// leader. The same goes for a replica that was removed from its group: it runs for a few more seconds, but hears of no
+/// new leader.
 fn node_to_ask(own: NodeId, status: &GroupStatus, replicas: &[NodeId], failures: u32) -> Option<NodeId> {
     if status.leader.is_some() && status.replica && replicas.contains(&own) {
         return status.leader;

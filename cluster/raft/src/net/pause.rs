@@ -56,7 +56,7 @@ impl Pause {
         if !is_near {
             return Self { longest: DISTANT_PAUSE, until: Until::EntryAfter(last) };
         }
-        // Pauses end at moments that all groups have in common, so that their requests share a write and a sync.
+        // All groups round the ends of their pauses to the same ticks, so their requests share a write and a sync.
         if last > committed || bytes >= SMALL_BYTES {
             return Self { longest: now.about(NEAR_PAUSE).since(now), until: Until::EntryAfter(last) };
         }

@@ -4,8 +4,8 @@
 //! that follow each other closely. In both cases it is right to send the own broker's value to the other broker, if that
 //! value came from there. So the other broker wins a conflict, and a false alarm only repeats a message.
 //!
-//! Each open conflict has a *note*, a retained message at the own broker. From it, the next node that runs the link learns of
-//! a conflict whose two messages have left their queues.
+//! Each open conflict has a *note*, a retained message at the own broker. If the link moves to another node, that node
+//! reads the notes and finishes the repairs.
 
 use std::collections::BTreeMap;
 

@@ -19,7 +19,7 @@ const MAX_POSSIBLE: usize = 256;
 /// the queue that mosquitto gives a session.
 const MAX_SURPLUS: u32 = 500;
 /// So many messages in a row must come once for each filter, before the link returns to wasteful filters. A publisher
-/// may have repeated them, so this is never a reason to leave one out.
+/// may really have sent the same message twice, so the link still delivers every copy.
 const DOUBLED_MESSAGES: u8 = 3;
 
 /// The narrowest filter that covers two overlapping ones.

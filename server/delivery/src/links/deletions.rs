@@ -1,7 +1,8 @@
 //! Tells the retained messages that a server's clients have deleted from those that the server has lost. PURE.
 //!
-//! Without a session, the link misses a deletion, and later finds only that the message is gone. A server loses its
-//! messages all together. So if it still has most of them, the others were deleted, and the link does not send them again.
+//! Without a session, the link misses a deletion, and later finds only that the message is gone. A server usually loses its
+//! messages all together. So if the server still has most of its messages, the link assumes that clients have deleted
+//! the missing ones, and does not restore those.
 //!
 //! The own broker keeps its values all the same: a server also leaves out messages for which its queue has no room.
 

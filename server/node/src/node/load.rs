@@ -1,4 +1,5 @@
-//! Measures what loads this node and what limits it, for the status, the metrics, and work that can wait.
+//! Measures this node's load and finds its bottleneck. The status and the metrics show both, and file merges wait
+//! while the node is saturated.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
