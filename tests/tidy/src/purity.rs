@@ -66,7 +66,6 @@ const PURE: &[&str] = &[
     "server/delivery/src/links/addresses",
     "server/delivery/src/links/conflicts",
     "server/delivery/src/links/cover",
-    "server/delivery/src/links/deletions",
     "server/delivery/src/links/lag",
     "server/delivery/src/links/own_values",
     "server/delivery/src/links/repeats",

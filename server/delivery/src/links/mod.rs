@@ -7,7 +7,7 @@
 //! - [`repeats`] finds the messages that a server sends back or sends twice, and [`cover`] keeps it from sending them twice.
 //! - [`trial`] finds the message at which a server closes the connection.
 //! - [`retained`] decides when retained messages are copied, and [`conflicts`] finds the topics that both brokers have written.
-//! - [`own_values`] protects newer retained messages from a copy, and [`deletions`] keeps a copy from undoing a deletion.
+//! - [`own_values`] protects newer retained messages from a copy.
 //! - [`addresses`] chooses among the URLs of a server.
 //! - [`lag`] estimates the age of the backlog.
 //!
@@ -19,7 +19,6 @@ mod carry;
 mod conflicts;
 mod cover;
 mod dead_letters;
-mod deletions;
 mod dial;
 mod dialect;
 pub mod feature;

@@ -25,7 +25,6 @@ pub use self::messages::{Letter, Receipt};
 use self::messages::{Raw, Sent};
 use super::conflicts::Conflicts;
 use super::cover::Covers;
-use super::deletions::Deletions;
 use super::own_values::OwnValues;
 use super::repeats::{Echoes, Overlaps};
 use super::retained::{Order, RetainedCopy};
@@ -106,15 +105,12 @@ pub struct History {
     is_fresh: [bool; 2],
     /// Whether the other broker has lost the link's session since the last copy of retained messages.
     has_lost_session: bool,
-    /// Whether it has lost retained messages, and has not got all of them back yet.
-    has_lost_retained: bool,
     /// The other broker has got the retained messages that were published here before this time. 0 if that is unknown.
     pub carried_until: UnixMillis,
     /// Set when the other broker is known to have all but the latest messages. The caller then moves `carried_until`.
     pub is_in_step: bool,
     /// For the next pair of connections.
     own_values: OwnValues,
-    deletions: Deletions,
     /// Whether this node knows the retained messages that have passed the link lately. Another node may have run it.
     knows_writes: bool,
     echoes: Echoes,
@@ -184,7 +180,6 @@ pub struct Splice<'a> {
     has_copied: bool,
     /// Set until a server that is asked first has sent its retained messages.
     own_values: Option<OwnValues>,
-    deletions: Deletions,
     /// The retained messages that a server of MQTT 3.1.1 sends back when the link copies from there.
     copied: Echoes,
     overlaps: Overlaps,
@@ -250,7 +245,6 @@ impl<'a> Splice<'a> {
             copy: RetainedCopy::new((copies && !history.trial.is_running()).then_some(order), history.copy_failures),
             has_copied: false,
             own_values: history.asks_server_first(topics, server).then_some(own_values),
-            deletions: std::mem::take(&mut history.deletions),
             copied: Echoes::default(),
             overlaps: Overlaps::default(),
             repairs: BTreeMap::new(),

@@ -109,7 +109,7 @@ async fn mosquitto_wins_a_conflict_and_gets_back_its_retained_messages() {
 
 #[tokio::test]
 #[ignore = "interop: needs mosquitto"]
-async fn a_conflict_and_a_deletion_at_mosquitto_outlast_a_crash_of_the_node() {
+async fn mosquitto_ends_with_the_same_retained_values_after_a_crash_of_the_node() {
     let (mut cluster, at) = (start(1).await, free_address());
     let _server = mosquitto(at).await;
     let retain = async |client: &mut Client, topic: &str, payload: &'static str| {
@@ -120,13 +120,14 @@ async fn a_conflict_and_a_deletion_at_mosquitto_outlast_a_crash_of_the_node() {
     cli(&cluster, &format!("link create lamp --filter lamp {both}")).await;
     let mut here = subscribed(connect(&cluster, 1, &credentials(&cluster)[0]).await, "#").await;
     let mut there = client_of(at).await;
-    for topic in ["clean/deleted", "clean/kept"] {
+    for topic in ["clean/gone", "clean/kept"] {
         retain(&mut there, topic, "0").await;
         while next_message(&mut here).await.0 != topic {}
     }
     cli(&cluster, "link pause clean").await;
     cli(&cluster, "link pause lamp").await;
-    retain(&mut there, "clean/deleted", "").await;
+    // To a link without a session, this looks like a restart from an older snapshot.
+    retain(&mut there, "clean/gone", "").await;
     // Retained messages are copied in the order of their topics.
     retain(&mut here, "clean/last", "0").await;
     retain(&mut here, "lamp", "1").await;
@@ -140,9 +141,10 @@ async fn a_conflict_and_a_deletion_at_mosquitto_outlast_a_crash_of_the_node() {
     cluster.kill(1).await.expect("dies");
     cluster.restart(1).await.expect("starts");
 
-    let mut watcher = subscribed(subscribed(client_of(at).await, "clean/deleted").await, "clean/last").await;
+    let mut watcher = subscribed(subscribed(client_of(at).await, "clean/gone").await, "clean/last").await;
     cli(&cluster, "link resume clean").await;
     gets(&mut there, "lamp", 2..3).await;
+    gets(&mut watcher, "clean/gone", 0..1).await;
     gets(&mut watcher, "clean/last", 0..1).await;
 }
 

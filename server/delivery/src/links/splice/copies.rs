@@ -59,16 +59,9 @@ impl History {
         if !self.knows_writes {
             self.conflicts.recall(from, &message.topic, &remote, &message.payload);
         }
-        if !self.asks_server_first(topics, server) {
-            return;
-        }
-        let was_there = if from == Side::Local { at < self.carried_until } else { route.comes_from(&server.name) };
-        if from == Side::Local {
+        if from == Side::Local && self.asks_server_first(topics, server) {
             // With a clean session, nothing shows that the server has gone back to older retained messages.
-            self.own_values.add(&remote, &message.payload, was_there && !topics.has_clean_session);
-        }
-        if was_there && !self.has_lost_retained && topics.carries(Side::Remote, &remote) {
-            self.deletions.expect(from, &remote, &message.payload);
+            self.own_values.add(&remote, &message.payload, at < self.carried_until && !topics.has_clean_session);
         }
     }
 }
@@ -101,13 +94,9 @@ impl Splice<'_> {
         } else if let Some(own_values) = &mut self.own_values {
             own_values.is_asked = self.copy.is_receiving();
         }
-        let is_rookery = self.terms[Side::Remote as usize].is_rookery;
-        if asked == Some(Side::Local) {
-            self.history.has_lost_retained |= self.deletions.decide(is_rookery);
-        }
-        // Rookery applies No Local to stored messages too.
-        let seeks_deletions = is_rookery && self.own_values.is_some() && self.copy.is_receiving();
-        for (side, wants_own) in Side::BOTH.into_iter().zip([self.copy.is_restoring(), seeks_deletions]) {
+        for side in Side::BOTH {
+            // Rookery applies No Local to stored messages too.
+            let wants_own = side == Side::Local && self.copy.is_restoring();
             let had_no_local = std::mem::replace(&mut self.subscriptions[side as usize].no_local, !wants_own);
             if asked == Some(side)
                 && (self.terms[side as usize].version == Version::V5 || self.subscribes_to_copy(side))
@@ -122,29 +111,7 @@ impl Splice<'_> {
             self.has_copied = true;
             self.history.copy_failures = 0;
             self.history.has_lost_session = false;
-            self.history.has_lost_retained = false;
-            self.deletions = <_>::default();
         }
-    }
-
-    /// The other broker has sent a message that it may retain.
-    pub(super) fn note_present(&mut self, message: &Publish) {
-        self.copy.note_present(&message.topic);
-        if message.retain && self.copy.is_receiving() {
-            self.deletions.on_stored(&message.topic, &message.payload);
-        } else {
-            self.deletions.forget(&message.topic);
-        }
-    }
-
-    /// Whether this retained message of the own broker would undo a deletion at the other one.
-    pub(super) fn is_deleted_there(&mut self, message: &Publish) -> bool {
-        if self.deletions.is_empty() || !self.copy.is_restoring() {
-            return false;
-        }
-        let filters = self.subscriptions[Side::Local as usize].matching(&message.topic);
-        let there = self.topics.name_there(Side::Local, &message.topic);
-        there.is_some_and(|topic| self.deletions.is_deleted(&topic, &message.payload, filters))
     }
 
     /// Whether a message of the own broker goes back to the other one, which has lost it.
@@ -165,7 +132,6 @@ impl Splice<'_> {
             return;
         }
         self.history.conflicts.note(from, source_topic, topic, payload);
-        self.deletions.forget(topic);
         if let Some(own_values) = &mut self.own_values {
             // Once the server has sent its stored message, any further one is new.
             own_values.add(topic, payload, self.copy.is_present(topic));

@@ -82,7 +82,7 @@ impl Splice<'_> {
         }
         self.copy.note(from, &message);
         if from == Side::Remote && (message.retain || self.terms[from as usize].clears_retain()) {
-            self.note_present(&message);
+            self.copy.note_present(&message.topic);
         }
         let shape = Shape::of(&message);
         match (self.pass_on(from, message, shape, out), receipt) {
@@ -187,9 +187,6 @@ impl Splice<'_> {
             return Some(Fate::LeftOut);
         }
         if message.topic.starts_with(LINK_NOTES) {
-            return Some(Fate::LeftOut);
-        }
-        if from == Side::Local && message.retain && self.is_deleted_there(message) {
             return Some(Fate::LeftOut);
         }
         if from == Side::Remote

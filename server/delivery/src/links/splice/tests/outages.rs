@@ -38,8 +38,7 @@ fn sent_back(history: &mut History, server: Terms, there: &[(&str, &'static str)
     history.carried_until = UnixMillis(5);
     history.on_new_session(Remote);
     let mut link = begin_with(&topics, history, Terms { had_session: false, ..server }, &own);
-    // Rookery applies No Local to stored messages too.
-    assert_eq!(subscribes(&mut link), [(Remote, !server.is_rookery)]);
+    assert_eq!(subscribes(&mut link), [(Remote, true)]);
     for (topic, payload) in there {
         gets(&mut link, Remote, retained(topic, payload));
     }
@@ -51,24 +50,19 @@ fn sent_back(history: &mut History, server: Terms, there: &[(&str, &'static str)
 }
 
 #[test]
-fn a_deletion_at_a_server_that_has_kept_its_other_messages_is_not_undone() {
+fn a_server_without_a_session_gets_each_value_that_it_lacks() {
     for (there, expected) in [
         (&[][..], "abnABC"),
         (&[("A", "1")], "abnBC"),
-        (&[("A", "1"), ("B", "1")], "abn"),
-        (&[("a", "1")], "an"),
+        (&[("A", "1"), ("B", "1")], "abnC"),
+        (&[("a", "1"), ("A", "1"), ("B", "1")], "abnC"),
         (&[("a", "0")], "abnABC"),
     ] {
-        assert_eq!(sent_back(&mut History::new(true), terms("b"), there), expected, "{there:?}");
+        for is_rookery in [false, true] {
+            let server = Terms { is_rookery, ..terms("b") };
+            assert_eq!(sent_back(&mut History::new(true), server, there), expected, "{there:?}");
+        }
     }
-    assert_eq!(sent_back(&mut History::new(true), Terms { is_rookery: true, ..terms("b") }, &[]), "abn");
-}
-
-#[test]
-fn what_an_interrupted_restore_has_left_out_is_no_deletion() {
-    let mut history = History::new(true);
-    sent_back(&mut history, terms("b"), &[]);
-    assert_eq!(sent_back(&mut history, terms("b"), &[("a", "1"), ("A", "1"), ("B", "1")]), "abnC");
 }
 
 /// What a server gets of the messages 1 and 2 of one topic. It closes the connection at each probe, and at message 1
