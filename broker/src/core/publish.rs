@@ -52,10 +52,6 @@ fn forwarded(client: &Client) -> Forwarded {
     client.admitted().forwarded(client.session().is_link())
 }
 
-fn is_link_note(client: &Client, topic: &str) -> bool {
-    client.admitted().principal == Principal::Link && topic.starts_with(LINK_NOTES)
-}
-
 /// See [`allow::is_bridge_state`].
 fn reports_own_state(client: &Client, topic: &str, publish: &PublishRef<'_>) -> bool {
     client.admitted().ingest().is_none()
@@ -117,7 +113,7 @@ impl Core {
         }
         let Some(client) = self.clients.active(key) else { return Ok(Taken::Yes) };
         let asks = match &client.settings().hook {
-            Some(hook) => hook.selects(topic) && !is_link_note(client, topic),
+            Some(hook) => hook.selects(topic) && !topic.starts_with(LINK_NOTES),
             // The hook was removed, and may yet decide about the client's earlier messages. They must come first.
             None => !self.held.is_empty() && self.held.has_of(&(client.broker(), client.id().clone())),
         };

@@ -301,20 +301,18 @@ fn a_route_that_is_stuck_refuses_every_kind_of_message_in_the_same_way() {
 }
 
 #[test]
-fn only_a_link_writes_notes_without_the_hook() {
-    let topics = ["$link/conflicts/1/2".to_owned(), "t".to_owned()];
+fn only_a_link_writes_notes_and_they_skip_the_hook() {
+    let topics = ["$link/conflicts/1/2".to_owned()];
     let acl = Arc::new(rookery_base::topics::Acl::new(&topics, &topics, "p").unwrap());
-    let settings = Arc::new(Settings { hook: Some(Arc::default()), ..Settings::default() });
-    let client = Admitted { settings, acl, ..World::admitted("p") };
-    for (admitted, asked) in
-        [(client.clone(), &topics[..]), (Admitted { principal: Principal::Link, ..client }, &topics[1..])]
-    {
+    for writes_link_notes in [false, true] {
+        let settings = Arc::new(Settings { hook: Some(Arc::default()), writes_link_notes, ..Settings::default() });
+        let admitted = Admitted { settings, acl: acl.clone(), ..World::admitted("p") };
         let mut w = World::new();
         let (conn, nonce) = w.claiming_as(admitted, Connect::new(Version::V5, "p"));
         w.grant("p", nonce, 1);
-        for topic in &topics {
-            w.post(conn, Version::V5, topic, QoS::AtMostOnce, 1);
-        }
-        assert_eq!(Vec::from_iter(w.questions().iter().map(|it| it.topic.to_string())), asked);
+        w.post(conn, Version::V5, &topics[0], QoS::AtMostOnce, 1);
+        assert!(w.questions().is_empty());
+        let accepted: u64 = w.core.counters(None).values().map(|it| it.received).sum();
+        assert_eq!(accepted, u64::from(writes_link_notes));
     }
 }

@@ -5,6 +5,7 @@ use rookery_base::topics::{
     Acl, NamedQueue, ParsedFilter, Partition, QueueFilter, ReplayFrom, bridge_of_state_topic, validate_topic,
 };
 
+use super::internal::LINK_NOTES;
 use super::{Ending, Settings, WillPolicy};
 use crate::mqtt::codec::{ConnackProperties, Connect, PublishRef, QoS, ReasonCode, Subscribe, Will};
 
@@ -141,11 +142,14 @@ pub fn publish(publish: &PublishRef<'_>, settings: &Settings) -> Result<(), Endi
 /// Checks a topic name against what the broker allows any publisher.
 ///
 /// # Errors
-/// 0x90: it is too long or too deep. 0x87: it belongs to the broker's client events, or names one of its queues.
+/// 0x90: it is too long or too deep. 0x87: it belongs to the broker's client events or links, or names one of its queues.
 #[inline(always)]
 pub fn topic_of_broker(name: &str, settings: &Settings) -> Result<(), Ending> {
     if settings.client_events && is_below(EVENTS, name) {
         return Err(Ending::with(ReasonCode::NOT_AUTHORIZED, "only the broker publishes below $events"));
+    }
+    if name.starts_with(LINK_NOTES) && !settings.writes_link_notes {
+        return Err(Ending::with(ReasonCode::NOT_AUTHORIZED, "only the broker's bridges publish below $link/conflicts"));
     }
     if settings.queue_for(name).is_some() {
         return Err(Ending::with(

@@ -83,6 +83,8 @@ pub struct Settings {
     pub queues: Option<Arc<Vec<NamedQueue>>>,
     /// Whether these settings were made by [`Settings::with_exemptions`]. The exemptions outlast changes of the broker.
     pub exempt: bool,
+    /// Whether the client may publish below [`LINK_NOTES`](super::internal::LINK_NOTES). Only for the node's own links.
+    pub writes_link_notes: bool,
     /// The filters of the broker's push subscriptions.
     pub pushed: Vec<String>,
     /// Whether the broker is a hub.
@@ -103,6 +105,7 @@ impl Settings {
     pub fn with_exemptions(&self, own: &Self) -> Self {
         Self {
             exempt: true,
+            writes_link_notes: own.writes_link_notes,
             max_client_id: own.max_client_id,
             max_packet: own.max_packet.max(self.max_packet),
             max_session_expiry: own.max_session_expiry,
@@ -198,6 +201,7 @@ impl Default for Settings {
             hook: None,
             queues: None,
             exempt: false,
+            writes_link_notes: false,
             pushed: Vec::new(),
             is_hub: false,
         }

@@ -147,6 +147,7 @@ impl Dialer {
             max_session_expiry: SESSION_EXPIRY,
             send_maximum: WINDOW,
             receive_maximum: u16::MAX,
+            writes_link_notes: side == Side::Local,
             ..Settings::default()
         };
         let settings =
