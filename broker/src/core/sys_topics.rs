@@ -69,7 +69,7 @@ pub struct Overview {
     load: Load,
     /// The sums of all live nodes, if each has responded.
     totals: Option<Counters>,
-    /// The sessions without a connection in the whole cluster, once they are counted. They belong to no node.
+    /// The sessions without a connection in the whole cluster, if each shard has counted them. They belong to no node.
     pub offline: Option<u64>,
 }
 
@@ -155,11 +155,11 @@ impl Watched {
         due
     }
 
-    /// Stores the sums of all nodes' counters, and the number of offline sessions. `None`: a node has not responded.
-    pub fn set_totals(&mut self, broker: BrokerId, totals: Option<Counters>, offline: u64) {
+    /// Stores the sums of all nodes' counters, and the number of offline sessions. `None`: a part is missing.
+    pub fn set_totals(&mut self, broker: BrokerId, totals: Option<Counters>, offline: Option<u64>) {
         if let Some(watch) = self.0.get_mut(&broker) {
             watch.totals = totals;
-            watch.offline = Some(offline);
+            watch.offline = offline;
         }
     }
 }
@@ -314,12 +314,13 @@ fn values(broker: BrokerId, bulletin: &dyn Bulletin) -> Vec<(String, String)> {
     }
     all.extend(cluster.into_iter().map(|(name, value)| (named("cluster", name), value)));
     all.extend(load.values().into_iter().map(|(name, value)| (named("broker/load", &name), value)));
-    let Some(offline) = offline else { return all };
-    let clients = [("disconnected", offline), ("inactive", offline), ("total", offline + connected)];
-    all.extend(clients.map(|(name, value)| (named("broker/clients", name), value.to_string())));
+    if let Some(offline) = offline {
+        let clients = [("disconnected", offline), ("inactive", offline), ("total", offline + connected)];
+        all.extend(clients.map(|(name, value)| (named("broker/clients", name), value.to_string())));
+        all.extend(totals.map(|it| (named("cluster", "clients/total"), (it.connections + offline).to_string())));
+    }
     if let Some(totals) = totals {
         let sums = [
-            ("clients/total", totals.connections + offline),
             ("clients/connected", totals.connections),
             ("messages/received", totals.received),
             ("messages/sent", totals.sent),

@@ -172,8 +172,8 @@ impl Numbered for CopyPinnedMessages {
     type Response = Result<MessagesPart, PinError>;
 }
 
-/// How many offline sessions these brokers have in each shard that the node leads. Counts of 0 are left out. All replicas
-/// of a shard without a leader report it.
+/// How many offline sessions these brokers have in each shard that the node leads. All replicas of a shard without a
+/// leader report it.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct OfflineSessions(pub Vec<BrokerId>);
 

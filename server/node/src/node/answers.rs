@@ -187,8 +187,7 @@ async fn offline_sessions(
         for cell in cells.running() {
             let Some(feeds) = cell.feeds.get() else { continue };
             for &broker in &brokers {
-                let found = feeds.offline_sessions(broker).filter(|(_, count)| *count > 0);
-                counts.extend(found.map(|(shard, count)| ((broker, shard), count)));
+                counts.extend(feeds.offline_sessions(broker).map(|(shard, count)| ((broker, shard), count)));
             }
         }
         counts

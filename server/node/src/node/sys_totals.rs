@@ -29,7 +29,8 @@ pub async fn collect(admin: Arc<Admin>) {
 }
 
 async fn update(admin: &Admin, figures: &NodeFigures, brokers: &[BrokerId]) {
-    let nodes: Vec<_> = figures.metadata.view().live_set().keys().copied().collect();
+    let view = figures.metadata.view();
+    let nodes: Vec<_> = view.live_set().keys().copied().collect();
     let asked = ClientsAsked::Traffic(TrafficAsked::Counters(Some(brokers.to_vec())));
     let offline = admin.queries.ask_all(nodes.clone(), OfflineSessions(brokers.to_vec()));
     let ((found, silent), offline) = tokio::join!(admin.queries.clients(nodes, asked), offline);
@@ -39,8 +40,8 @@ async fn update(admin: &Admin, figures: &NodeFigures, brokers: &[BrokerId]) {
         for (_, counters) in found.traffic.counters.iter().filter(|((of, _), _)| of == broker) {
             totals.add(counters);
         }
-        let offline = offline.iter().filter(|((of, _), _)| of == broker).map(|(_, count)| count).sum();
-        // Without a node's counters, the totals would drop and then jump.
+        let offline = view.shards_of(view.cell_of(*broker)).map(|shard| offline.get(&(*broker, shard))).sum();
+        // Without a node or a shard, the totals would drop and then jump.
         figures.watched.lock().set_totals(*broker, silent.is_empty().then_some(totals), offline);
     }
 }
