@@ -76,6 +76,8 @@ impl Level {
     /// ACLs may be longer and have `$#`, and a user name can replace the client ID. A deleted user's certificate is
     /// refused. Revocation lists are ordered by their numbers.
     pub const EXACT_ACCESS: Level = Level(14);
+    /// The metadata has daily totals of usage, and ceilings on the limits of brokers.
+    pub const USAGE: Level = Level(14);
     /// The hash of a user's password may be Argon2.
     pub const ARGON2_HASHES: Level = Level(14);
     /// Brokers have the limit `strict_receive_maximum`.

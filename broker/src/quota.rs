@@ -12,6 +12,11 @@ use super::core::{Quota, Tally};
 pub struct SharedQuota(Arc<Mutex<Tally>>);
 
 impl SharedQuota {
+    /// See [`Tally::connections`].
+    pub fn connections(&self) -> Vec<(BrokerId, u64)> {
+        self.0.lock().connections().collect()
+    }
+
     /// How many subscribers each of the broker's `filters` has on this node.
     pub fn subscribers(&self, broker: BrokerId, filters: &[Arc<str>]) -> Vec<u32> {
         let tally = self.0.lock();

@@ -1,5 +1,6 @@
 //! What a worker needs from the rest of the node.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rookery_base::ids::{BrokerId, ClientId, Epoch, IngestId, NodeId, Nonce, WorkerId};
@@ -12,7 +13,9 @@ use rookery_storage::retained::Time;
 use rookery_storage::retained::store::Store;
 
 use super::budgets::Budgets;
-use super::core::{Admitted, AuthRequest, Bulletin, ConnKey, HookMessage, IngestBatch, Passed, Quota, Refusal, View};
+use super::core::{
+    Admitted, AuthRequest, Bulletin, ConnKey, HookMessage, IngestBatch, Passed, Quota, Refusal, Traffic, View,
+};
 use super::mailbox::Mailbox;
 use super::transport::Incoming;
 
@@ -26,6 +29,8 @@ pub trait Services: Send + Sync + 'static {
     fn budgets(&self) -> &Arc<Budgets>;
     /// Where the workers exchange figures for `$SYS` topics, if these are enabled.
     fn bulletin(&self) -> Option<Box<dyn Bulletin>>;
+    /// Adds a worker's recent traffic to the usage of brokers.
+    fn meter(&self, traffic: BTreeMap<BrokerId, Traffic>);
     /// The client of a token that was checked before and is still valid. Takes no longer than handling a packet. `None`
     /// for all other tokens, which [`Services::authenticate`] checks.
     fn recognise(&self, request: &AuthRequest) -> Option<Admitted>;

@@ -27,9 +27,9 @@ use crate::cli::commands::clients::trace;
 use crate::cli::commands::ingest::datagen;
 use crate::cli::commands::messages::{publish, retained, subscribe};
 use crate::cli::commands::{
-    accounts as account, audit, backlogs as backlog, bench, brokers as broker, changes, clients as client, cluster,
-    config, console, dev, health, hubs as hub, imports as import, ingest, links as link, namespaces as namespace, push,
-    queues as queue, serve, tokens as token, traffic, users as user, watchdog,
+    accounts as account, audit, backlogs as backlog, bench, brokers as broker, ceilings, changes, clients as client,
+    cluster, config, console, dev, health, hubs as hub, imports as import, ingest, links as link,
+    namespaces as namespace, push, queues as queue, serve, tokens as token, traffic, usage, users as user, watchdog,
 };
 
 /// A clustered MQTT pub/sub service that you run yourself.
@@ -57,6 +57,10 @@ enum Command {
     Watchdog(watchdog::WatchdogCommand),
     /// Manage accounts, which own namespaces.
     Account(WithApi<account::AccountCommand>),
+    /// Show what each broker uses, now and for each day.
+    Usage(WithApi<usage::UsageCommand>),
+    /// Manage ceilings on the limits of brokers, which tenants cannot raise.
+    Ceiling(WithApi<ceilings::CeilingCommand>),
     /// Manage namespaces.
     Namespace(WithApi<namespace::NamespaceCommand>),
     /// Manage brokers and their clients' credentials.
@@ -163,6 +167,8 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Command::Serve(command) => serve::serve(&command),
         Command::Watchdog(command) => watchdog::run(command),
         Command::Account(with) => account::run(&Api::find(&with.api)?, with.command),
+        Command::Usage(with) => usage::run(&Api::find(&with.api)?, with.command),
+        Command::Ceiling(with) => ceilings::run(&Api::find(&with.api)?, with.command),
         Command::Namespace(with) => namespace::run(&Api::find(&with.api)?, with.command),
         Command::Broker(with) => broker::run(&Api::find(&with.api)?, with.command),
         Command::User(with) => user::run(&Api::find(&with.api)?, with.command),

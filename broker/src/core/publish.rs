@@ -19,7 +19,7 @@ use super::keys::FOR_TICK;
 use super::read::{Fault, Taken};
 use super::routes::Blocked;
 use super::view::RETAINED_FULL;
-use super::{Attempt, ConnKey, Core, DropReason, Principal};
+use super::{Attempt, ConnKey, Core, DropReason};
 use crate::mqtt::codec::{
     Forwardable, MAX_PACKET, PacketId, PublishRef, QoS, ReasonCode, Sender, Version, decode_publish, split,
 };

@@ -146,17 +146,23 @@ impl Core {
         }
     }
 
+    /// The traffic since the last call, of the brokers that had any.
+    pub fn take_traffic(&mut self) -> BTreeMap<BrokerId, super::Traffic> {
+        self.tenants.take_traffic()
+    }
+
     /// The counters of those brokers that this worker has served. `wanted` is sorted; `None` means all.
     pub fn counters(&self, wanted: Option<&[BrokerId]>) -> BTreeMap<(BrokerId, NodeId), Counters> {
         let row = |broker| {
             let Figures { counts, connected, .. } = self.tenants.figures(broker);
+            let traffic = counts.traffic();
             let counters = Counters {
                 connections: connected,
-                received: counts.received + counts.from_programs,
-                sent: counts.sent,
+                received: traffic.received_messages,
+                sent: traffic.sent_messages,
                 dropped: counts.dropped.values().sum(),
-                bytes_received: counts.bytes_received + counts.bytes_from_programs,
-                bytes_sent: counts.bytes_sent,
+                bytes_received: traffic.received_bytes,
+                bytes_sent: traffic.sent_bytes,
             };
             ((broker, self.incarnation.node), counters)
         };

@@ -80,10 +80,11 @@ impl Ticker {
         }
         shared.step(Input::Tick);
         shared.flush();
-        let (now, core) = (shared.now(), shared.core.borrow());
+        let (now, mut core) = (shared.now(), shared.core.borrow_mut());
         if now.since(self.published) >= STATS_EVERY {
             self.published = now;
             *self.stats.lock() = (core.stats.clone(), core.connections());
+            shared.config.services.meter(core.take_traffic());
         }
         self.due = core.next_wakeup().min(now + PROGRESS_EVERY).lazily_since(self.made);
         self.next.set(sleep(self.due.since(now).max(Duration::from_millis(1))));
@@ -249,6 +250,7 @@ impl Turns {
         if timeout(DRAIN, all_closed).await.is_err() {
             tracing::warn!("some connections did not close in time");
         }
+        self.shared.config.services.meter(self.shared.core.borrow_mut().take_traffic());
     }
 }
 

@@ -7,11 +7,13 @@ use rookery_base::ids::AccountId;
 use serde::{Deserialize, Serialize};
 
 use super::apply::{Answer, Cx};
+use super::ceilings::CeilingScope;
 use super::command::CommandBody as Body;
 use super::journal::Change;
 use super::outcome::{Created, Outcome, Refused};
 use super::state::State;
 use super::tokens::{self, Scope};
+use super::usage::UsageOwner;
 
 /// Most accounts of a cluster. Every node holds them in memory.
 pub const MAX_ACCOUNTS: usize = 100_000;
@@ -77,6 +79,8 @@ fn delete(state: &mut State, cx: Cx, id: AccountId) -> Answer {
         return Err(Refused::precondition(format!("account {id} still holds namespace {name}")));
     }
     state.accounts.remove(&id);
+    state.ceilings.remove(&CeilingScope::Account(id));
+    state.usage.remove(&UsageOwner::DeletedBrokers(id));
     let scope = Scope::Account(id);
     let own: Vec<_> = state.tokens.values().filter(|t| t.scope == scope).map(|t| t.id).collect();
     for token in own {

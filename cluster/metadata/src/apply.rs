@@ -88,6 +88,8 @@ pub(super) fn run(state: &mut State, cx: Cx, body: &Body) -> Answer {
         Body::Push(change) => pushes::run(state, cx, change),
         Body::Ingest(change) => super::ingests::run(state, cx, change),
         Body::Access(broker, change) => super::access::run(state, cx, *broker, change),
+        Body::RecordUsage(rows) => super::usage::record(state, rows),
+        Body::ChangeCeilings(scope, changes) => super::ceilings::change(state, cx, *scope, changes),
         Body::Home(change) => super::homes::run(state, cx, change),
         Body::Hub(change) => super::hubs::run(state, cx, change),
         Body::Link(change) => super::links::run(state, cx, change),

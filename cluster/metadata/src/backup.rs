@@ -21,6 +21,7 @@ use super::audit::{self, AuditRecord};
 use super::brokers::headers::SecretHeaders;
 use super::brokers::rules::{self, RulesEntry};
 use super::brokers::{Broker, BrokerSettings};
+use super::ceilings::{self, CeilingScope, Ceilings};
 use super::former_names::{self, FormerNamesOf};
 use super::hubs::{self, Hub};
 use super::ingests::{self, IngestEntry};
@@ -35,6 +36,7 @@ use super::state::State;
 use super::stored::{self, Grant, NewStored, StoredKind, TextHash};
 use super::tokens::{self, ApiToken};
 use super::trust::{self, BrokerTrust};
+use super::usage::{self, UsageDays, UsageOwner};
 
 /// Records in one part, and revoked credentials in one entry.
 const PART: usize = 200;
@@ -85,6 +87,10 @@ pub enum Entry {
     Link(Link),
     /// Comes after its broker.
     Access(BrokerId, AccessChange),
+    /// Comes after its broker or account.
+    Usage(UsageOwner, UsageDays),
+    /// Comes after its account or namespace.
+    Ceilings(CeilingScope, Ceilings),
 }
 
 impl Entry {
@@ -148,11 +154,14 @@ impl State {
     pub fn entries(&self, from: Cursor) -> (Vec<Entry>, Option<Cursor>) {
         match from {
             Cursor::Accounts(after) => {
-                let (part, last) = part(&self.accounts, after, |it| Entry::Account(it.as_ref().clone()));
+                let (mut part, last) = part(&self.accounts, after, |it| Entry::Account(it.as_ref().clone()));
+                part.extend(ceilings::entries(self, &part));
+                part.extend(usage::entries(self, &part));
                 (part, Some(last.map_or(Cursor::Namespaces(None), |id| Cursor::Accounts(Some(id)))))
             }
             Cursor::Namespaces(after) => {
                 let (mut part, last) = part(&self.namespaces, after, |it| Entry::Namespace(it.as_ref().clone()));
+                part.extend(ceilings::entries(self, &part));
                 part.extend(self.former_names_of(&part));
                 (part, Some(last.map_or(Cursor::Brokers(None), |id| Cursor::Namespaces(Some(id)))))
             }
@@ -165,6 +174,7 @@ impl State {
                 }
                 part.extend(self.former_names_of(&part));
                 part.extend(brokers.iter().flat_map(|it| rules::entries(it)).map(Entry::Rules));
+                part.extend(usage::entries(self, &part));
                 let queues = brokers.iter().filter_map(|it| self.queues_of(it.id)).flat_map(|all| all.iter());
                 part.extend(queues.cloned().map(Entry::Queue));
                 part.extend(brokers.iter().filter_map(|it| self.hub(it.id)).map(|it| Entry::Hub(it.as_ref().clone())));
@@ -306,6 +316,8 @@ pub(super) fn restore(state: &mut State, cx: Cx, entries: &[Entry]) -> Answer {
             Entry::Ingest(entry) => ingests::restore(state, entry),
             Entry::Hub(hub) => hubs::restore(state, hub),
             Entry::Access(broker, change) => access::restore(state, cx, *broker, change),
+            Entry::Usage(owner, days) => usage::restore(state, *owner, days),
+            Entry::Ceilings(scope, all) => ceilings::restore(state, *scope, all),
             Entry::Link(link) => links::restore(state, link),
             Entry::Queue(queue) => queues::restore(state, cx, queue),
         }

@@ -152,6 +152,7 @@ pub(super) fn create(
         let max = parent.max_brokers;
         return Err(Refused::limit(format!("namespace {} has {max} brokers, the most it may hold", parent.name)));
     }
+    super::ceilings::check_room(state, parent)?;
     let keys = keys::first(state, cx, keys)?;
     settings.home.iter().try_for_each(|home| homes::prepare(state, cx, home))?;
     for key in &keys {
@@ -159,8 +160,9 @@ pub(super) fn create(
     }
     let (name, settings, restricted_at) = (name.clone(), settings.clone(), cx.index);
     let (created_on, modified_on) = (cx.at, cx.at);
-    let broker =
+    let mut broker =
         Broker { id, namespace, name, settings, keys, created_on, modified_on, restricted_at, past_lifetime: None };
+    super::ceilings::lower(state, &mut broker);
     state.index.brokers.insert(place, id);
     state.brokers.insert(id, Arc::new(broker));
     state.note(cx.index, Change::Broker { id, restricts: false });
@@ -180,6 +182,7 @@ pub(super) fn change(state: &mut State, cx: Cx, id: BrokerId, patch: &BrokerPatc
     if let Some(preset) = patch.preset {
         broker.settings.limits = BrokerLimits::of_level(preset, state.level);
     }
+    state.check_ceilings(broker.namespace, limits)?;
     broker.settings.limits = broker.settings.limits.clone().with(limits)?;
     replace(state, cx, broker)
 }
@@ -188,6 +191,7 @@ pub(super) fn change(state: &mut State, cx: Cx, id: BrokerId, patch: &BrokerPatc
 fn replace(state: &mut State, cx: Cx, mut broker: Broker) -> Answer {
     let id = broker.id;
     let old = existing(state, id)?.clone();
+    super::ceilings::lower(state, &mut broker);
     // A restored broker has the limits of its old cluster before the new one has reached that level.
     let level = if old.settings.limits.has_default_queue() { Level::DISK_SIZED_QUEUES } else { state.level };
     check(&broker.settings, level)?;
@@ -228,6 +232,7 @@ pub(super) fn delete(state: &mut State, cx: Cx, id: BrokerId) -> Answer {
     super::ingests::forget(state, id);
     state.hubs.forget(id);
     homes::forget(state, &broker);
+    super::usage::move_to_account(state, id);
     state.brokers.remove(&id);
     state.note(cx.index, Change::BrokerDeleted(id));
     Ok(Outcome::Done)

@@ -14,6 +14,7 @@ use super::administration::Administer;
 use super::backup::Entry;
 use super::brokers::rules::RulesChange;
 use super::brokers::{BrokerPatch, BrokerSettings};
+use super::ceilings::CeilingScope;
 use super::encoding::{self, Release, decode_record};
 use super::former_names::NameChange;
 use super::homes::HomeChange;
@@ -31,6 +32,7 @@ use super::released;
 use super::stored::StoredChange;
 use super::tokens::Scope;
 use super::trust::TrustCommand;
+use super::usage::UsageRow;
 
 /// A command in its envelope.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -243,6 +245,10 @@ pub enum CommandBody {
     Home(HomeChange),
     /// Changes a broker's users, revocation lists, or rules for them.
     Access(BrokerId, Box<AccessChange>),
+    /// Adds to the daily totals of brokers.
+    RecordUsage(Vec<UsageRow>),
+    /// Sets ceilings by name, and removes those without a value.
+    ChangeCeilings(CeilingScope, Vec<(String, Option<u64>)>),
 }
 
 impl CommandBody {
@@ -265,6 +271,7 @@ impl CommandBody {
             Self::Hub(_) => Level::INGESTS_AND_HUBS,
             Self::Queue(change) => change.level(),
             Self::Access(..) => Level::IDENTITIES,
+            Self::RecordUsage(_) | Self::ChangeCeilings(..) => Level::USAGE,
             Self::Link(change) => change.level(),
             Self::Maintenance(Maintenance::StopCounting(_) | Maintenance::CountAgain(_)) => {
                 Level::RETAINED_WITHOUT_DEAD

@@ -151,6 +151,9 @@ pub(super) fn run(state: &mut State, cx: Cx, change: &HubChange) -> Answer {
             if state.hubs_named(&hub.name).any(is_here) {
                 return Err(Refused::exists(format!("the namespace has a hub {} already", hub.name)));
             }
+            if let Some(seconds) = *session_expiry {
+                state.check_ceilings(*namespace, &[("session_expiry_max_s".to_owned(), seconds.into())])?;
+            }
             let mut settings = BrokerSettings::default();
             settings.limits.session_expiry_max_s = session_expiry.unwrap_or(settings.limits.session_expiry_max_s);
             let created = brokers::create(state, cx, hub.broker, *namespace, name, &settings, keys)?;

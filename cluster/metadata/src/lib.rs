@@ -17,6 +17,7 @@ mod audit;
 mod authors;
 mod backup;
 mod brokers;
+mod ceilings;
 mod cluster;
 mod command;
 mod encoding;
@@ -56,6 +57,7 @@ pub mod testing;
 mod tests;
 mod tokens;
 mod trust;
+mod usage;
 
 pub use access::revocation_lists::{ListHead, ListPart, MAX_LISTED_CERTIFICATES, MAX_REVOCATION_LISTS, RevocationList};
 pub use access::users::{MAX_USERS, User};
@@ -71,6 +73,7 @@ pub use brokers::hook::{HookRules, MAX_HOOK_TOPICS};
 pub use brokers::login::{Login, LoginAlgorithm, LoginFrom, LoginKey, LoginRules, MAX_LOGIN_KEYS, TokenRules};
 pub use brokers::rules::{RulesChange, RulesEntry};
 pub use brokers::{Broker, BrokerPatch, BrokerSettings, MAX_DESCRIPTION_BYTES, MAX_URL_BYTES};
+pub use ceilings::{CeilingScope, Ceilings, check_ceiling_name, exceeds_ceiling};
 pub use cluster::{Cluster, JoinToken, MAX_JOIN_TOKENS};
 pub use command::{Command, CommandBody};
 pub use encoding::{RELEASED_RECORD, decode_record, encode_record};
@@ -114,3 +117,4 @@ pub use stored::{
 };
 pub use tokens::{ApiToken, MAX_API_TOKENS, Scope};
 pub use trust::{BrokerTrust, MAX_KEYS_AT_ONCE, Passed, Retiring, SealingKeyId, TrustCommand};
+pub use usage::{Day, USAGE_DAYS, USAGE_ROWS_PER_COMMAND, Usage, UsageDays, UsageOwner, UsageRow};

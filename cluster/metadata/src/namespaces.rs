@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::apply::{Answer, Cx, time_of_change};
 use super::brokers::check_description;
+use super::ceilings::CeilingScope;
 use super::command::CommandBody as Body;
 use super::journal::Change;
 use super::names::Name;
@@ -93,6 +94,7 @@ fn delete(state: &mut State, cx: Cx, id: NamespaceId) -> Answer {
         return Err(Refused::precondition(format!("namespace {name} still holds broker {}", broker.name)));
     }
     state.namespaces.remove(&id);
+    state.ceilings.remove(&CeilingScope::Namespace(id));
     state.index.namespaces.remove(&name);
     state.former_names.forget_namespace(id);
     roles::remove_tokens_of(state, cx, id);

@@ -18,6 +18,7 @@ use super::access::BrokerAccess;
 use super::accounts::Account;
 use super::audit::AuditLog;
 use super::brokers::Broker;
+use super::ceilings::{CeilingScope, Ceilings};
 use super::cluster::{Cluster, JoinToken};
 use super::former_names::FormerNames;
 use super::homes::Homes;
@@ -40,6 +41,7 @@ use super::revisions::Revision;
 use super::stored::Stored;
 use super::tokens::ApiToken;
 use super::trust::{Retiring, SealingKeyId};
+use super::usage::{UsageDays, UsageOwner};
 
 /// All metadata as of one log index. Cloning costs a few reference counts. Maps are ordered, so that iteration and
 /// snapshots give the same bytes on every replica.
@@ -78,6 +80,8 @@ pub struct State {
     pub(super) recovery: Recovery,
     pub(super) access: OrdMap<BrokerId, BrokerAccess>,
     pub(super) revisions: OrdMap<u64, Arc<Revision>>,
+    pub(super) usage: OrdMap<UsageOwner, Arc<UsageDays>>,
+    pub(super) ceilings: OrdMap<CeilingScope, Arc<Ceilings>>,
     /// Only in a node's view: what the lease groups of homes have applied on that node.
     #[serde(skip)]
     pub(super) home_leases: OrdMap<CellId, Arc<State>>,

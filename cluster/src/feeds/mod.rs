@@ -38,6 +38,7 @@ use rookery_base::ids::{BrokerId, GroupId, Incarnation, LogIndex, Nonce, Session
 use rookery_base::level::Level;
 use rookery_base::limits::SUBACK_BARRIER;
 use rookery_base::topics::{NamedQueue, ReplayFrom};
+use rookery_metadata::Usage;
 use rookery_net::SharedPeers;
 use rookery_shard::worker_api::{
     ClusterEvent, Consumer, ConsumerOrder, FeedEvent, FeedOrder, FeedPort, QueueReport, Reader, Run, Sharding,
@@ -207,6 +208,24 @@ impl Feeds {
     pub fn queued(&self) -> QueueSize {
         let usage = self.led().map(|(_, replica)| replica.read(|state| state.queue_usage().clone()));
         usage.flatten().fold(QueueSize::default(), |all, (_, size)| all + size)
+    }
+
+    /// The sessions and queues of the wanted brokers, in each shard that this node leads.
+    pub fn usage(&self, is_wanted: impl Fn(BrokerId) -> bool) -> BTreeMap<GroupId, BTreeMap<BrokerId, Usage>> {
+        let of_replica = |replica: Replica| {
+            let (tallies, queues) = replica.read(|state| (state.view().tallies, state.queue_usage().clone()));
+            let mut all = BTreeMap::<BrokerId, Usage>::new();
+            for (broker, tally) in tallies.iter().filter(|(broker, _)| is_wanted(**broker)) {
+                all.entry(*broker).or_default().sessions = tally.sessions.into();
+            }
+            for (broker, size) in queues.iter().filter(|(broker, _)| is_wanted(**broker)) {
+                let usage = all.entry(*broker).or_default();
+                usage.queued_messages = size.messages;
+                usage.queued_bytes = size.bytes;
+            }
+            all
+        };
+        self.led().map(|(shard, replica)| (shard, of_replica(replica))).collect()
     }
 
     /// What a broker's queues hold in all shards, as their leaders have last reported it.

@@ -67,6 +67,7 @@ mod retries;
 mod revocations;
 mod roles;
 mod throttle;
+mod usage;
 mod users;
 mod viewers;
 

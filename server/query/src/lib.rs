@@ -14,6 +14,7 @@ pub mod requests;
 pub mod status;
 #[cfg(test)]
 mod tests;
+pub mod usage;
 
 use std::time::Duration;
 

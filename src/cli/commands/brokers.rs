@@ -293,7 +293,7 @@ pub fn run(api: &Api, command: BrokerCommand) -> Result<(), Failure> {
 }
 
 /// Parses a limit and its value, such as `retain=off`.
-fn limit(text: &str) -> Result<(String, String), String> {
+pub(super) fn limit(text: &str) -> Result<(String, String), String> {
     let (key, value) = text.split_once('=').ok_or("write NAME=VALUE, such as retain=off")?;
     Ok((key.to_owned(), value.to_owned()))
 }

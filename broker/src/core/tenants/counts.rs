@@ -29,6 +29,36 @@ pub struct Counts {
     pub connections: u64,
 }
 
+/// The messages and bytes of a broker's clients and programs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Traffic {
+    pub received_messages: u64,
+    pub received_bytes: u64,
+    pub sent_messages: u64,
+    pub sent_bytes: u64,
+}
+
+impl Counts {
+    pub(in crate::core) fn traffic(&self) -> Traffic {
+        Traffic {
+            received_messages: self.received + self.from_programs,
+            received_bytes: self.bytes_received + self.bytes_from_programs,
+            sent_messages: self.sent,
+            sent_bytes: self.bytes_sent,
+        }
+    }
+}
+
+impl Traffic {
+    /// Adds what was counted between `before` and `now`.
+    pub(super) fn add_difference(&mut self, before: Self, now: Self) {
+        self.received_messages += now.received_messages - before.received_messages;
+        self.received_bytes += now.received_bytes - before.received_bytes;
+        self.sent_messages += now.sent_messages - before.sent_messages;
+        self.sent_bytes += now.sent_bytes - before.sent_bytes;
+    }
+}
+
 /// Figures about a broker on one worker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Figures {

@@ -24,7 +24,7 @@ use rookery_shard::worker_api::Owner;
 use slab::Slab;
 
 pub use self::account::{MemoryLimit, Usage};
-pub use self::counts::{Counts, Figures};
+pub use self::counts::{Counts, Figures, Traffic};
 pub use self::groups::{GroupId, Member};
 pub use self::kept_bytes::{MemoryBudget, of_consumers, of_session, of_will};
 pub use self::matches::{Matches, Receiver};
@@ -49,6 +49,8 @@ pub struct Tenants {
     seed: u64,
     /// Counters of tenants that have left this worker.
     past: BTreeMap<BrokerId, Counts>,
+    /// The last traffic of such tenants, until [`Tenants::take_traffic`].
+    traffic: BTreeMap<BrokerId, Traffic>,
     /// Tenants whose use of memory must be reported to the node's accountant. Without duplicates.
     unreported: Vec<TenantIndex>,
     /// The last reports of tenants that have left this worker.
@@ -81,6 +83,7 @@ impl Tenants {
             by_broker: BTreeMap::new(),
             seed,
             past: BTreeMap::new(),
+            traffic: BTreeMap::new(),
             unreported: Vec::new(),
             last_reports: Vec::new(),
             redelivering: BTreeSet::new(),
@@ -121,6 +124,7 @@ impl Tenants {
         gone.book_kept(self.budget.as_deref());
         self.by_broker.remove(&gone.broker());
         self.last_reports.extend(gone.last_report());
+        gone.meter(&mut self.traffic);
         let (broker, counts) = (gone.broker(), gone.into_counts());
         if counts == Counts::default() {
             return;
@@ -151,6 +155,14 @@ impl Tenants {
             Some(tenant) => self.table[tenant].figures(),
             None => Figures { counts: self.past.get(&broker).cloned().unwrap_or_default(), ..Figures::default() },
         }
+    }
+
+    /// The traffic since the last call, of the brokers that had any.
+    pub fn take_traffic(&mut self) -> BTreeMap<BrokerId, Traffic> {
+        for (_, tenant) in &mut self.table {
+            tenant.meter(&mut self.traffic);
+        }
+        std::mem::take(&mut self.traffic)
     }
 
     /// The brokers that have figures.

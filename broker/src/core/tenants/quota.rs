@@ -25,6 +25,11 @@ pub struct Tally {
 }
 
 impl Tally {
+    /// The number of connected clients of each broker that has any.
+    pub fn connections(&self) -> impl Iterator<Item = (BrokerId, u64)> {
+        self.connections.iter().map(|(broker, clients)| (*broker, clients.len() as u64))
+    }
+
     /// How many subscribers the filter has.
     pub fn subscribers(&self, broker: BrokerId, filter: Arc<str>) -> u32 {
         self.subscribers.get(&(broker, filter)).copied().unwrap_or(0)

@@ -20,7 +20,7 @@ use super::elsewhere::Elsewhere;
 use super::groups::{Group, Groups};
 use super::kept_bytes::{self, KeptBytes};
 use super::redelivery::Redelivery;
-use super::{Counts, GroupId, Matches, Options, Receiver};
+use super::{Counts, GroupId, Matches, Options, Receiver, Traffic};
 use crate::core::keys::{ConnKey, RouteIndex, TO_FANOUT, TO_FULL_QUEUES, TO_SHARD};
 use crate::mqtt::codec::QoS;
 use crate::mqtt::session::Settings;
@@ -83,6 +83,8 @@ pub struct Tenant {
     pub(super) account: Account,
     pub(super) kept_bytes: KeptBytes,
     counts: Counts,
+    /// The part of `counts` that the node's meter has, or is about to get.
+    metered: Traffic,
     /// The strategy for choosing members of shared subscriptions, for messages without a publishing client.
     strategy: ShareStrategy,
     /// The settings of the client that connected last.
@@ -113,6 +115,7 @@ impl Tenant {
             redelivery: Redelivery::default(),
             account: Account::default(),
             kept_bytes: KeptBytes::default(),
+            metered: counts.traffic(),
             counts,
             strategy: ShareStrategy::default(),
             settings: None,

@@ -149,7 +149,10 @@ pub fn topic_of_broker(name: &str, settings: &Settings) -> Result<(), Ending> {
         return Err(Ending::with(ReasonCode::NOT_AUTHORIZED, "only the broker publishes below $events"));
     }
     if name.starts_with(LINK_NOTES) && !settings.writes_link_notes {
-        return Err(Ending::with(ReasonCode::NOT_AUTHORIZED, "only the broker's bridges publish below $link/conflicts"));
+        return Err(Ending::with(
+            ReasonCode::NOT_AUTHORIZED,
+            "only the broker's bridges publish below $link/conflicts",
+        ));
     }
     if settings.queue_for(name).is_some() {
         return Err(Ending::with(

@@ -11,8 +11,11 @@ pub(super) const ADDED: &[(Release, &[(&str, &str)])] =
 
 const IN_0_3_0: &[(&str, &str)] = &[
     ("BrokerLimits", "strict_receive_maximum username_replaces_client_id"),
+    ("CeilingScope", "Account Namespace"),
     ("CleanSession", "Both Local Neither Remote"),
     ("ClusterSettings", "closes_on_transient"),
+    ("CommandBody", "ChangeCeilings RecordUsage"),
+    ("Entry", "Ceilings Usage"),
     ("Link", "former_filters further_rules options"),
     ("LinkChange", "Update"),
     ("LinkChange::Create", "further_rules options"),
@@ -29,6 +32,13 @@ const IN_0_3_0: &[(&str, &str)] = &[
     ("QueuePatch", "ack_timeout_s is_replay_only keep_s max_deliveries partition_bytes retries_on_error when_full"),
     ("RemoteServer", "alpn falls_back further_urls is_round_robin omits_bridge_bit"),
     ("Side", "Local Remote"),
+    (
+        "Usage",
+        "connections queued_bytes queued_messages received_bytes received_messages retained_bytes retained_messages \
+         sent_bytes sent_messages sessions",
+    ),
+    ("UsageOwner", "Broker DeletedBrokers"),
+    ("UsageRow", "account broker day usage"),
     ("User", "is_deleted"),
 ];
 

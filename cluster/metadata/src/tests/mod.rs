@@ -2,6 +2,7 @@
 
 mod access;
 mod backup;
+mod ceilings;
 mod handle;
 mod history;
 mod hubs;
@@ -18,6 +19,7 @@ mod shares;
 mod stored;
 mod tenants;
 mod trust;
+mod usage;
 mod users;
 mod wire;
 
@@ -56,6 +58,21 @@ impl Log {
             Outcome::Refused(refused) => refused.kind,
             other => panic!("{other:?}"),
         }
+    }
+
+    /// A new cluster with a backup of this one. Each part arrives twice, as after a retry.
+    fn restored_twice(&self) -> State {
+        let mut new = Log::default();
+        new.done(CommandBody::RaiseLevel { to: self.state.level() });
+        let mut next = Some(Cursor::START);
+        while let Some(from) = next {
+            let (entries, rest) = self.state.entries(from);
+            let entries: Vec<Entry> = decode_record(&encode_record(&entries), "entries").unwrap();
+            new.done(CommandBody::Restore { entries: entries.clone() });
+            new.done(CommandBody::Restore { entries });
+            next = rest;
+        }
+        new.state
     }
 
     /// An account with a namespace `ns`, which has a broker `b`.

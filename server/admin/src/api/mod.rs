@@ -47,5 +47,5 @@ pub use ports::{BackupAsked, BackupFailure, BackupPart, ClusterView, Everywhere,
 pub use rights::Access;
 pub use serve::{Port, Protocol, serve, serve_monitoring};
 pub use service::{BrokerEndpoint, Service, Tools};
-pub use time::rfc3339;
+pub use time::{from_rfc3339, rfc3339};
 pub use writer::Writer;

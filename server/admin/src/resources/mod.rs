@@ -8,6 +8,7 @@ pub mod accounts;
 pub mod audit;
 pub mod backlogs;
 pub mod brokers;
+pub mod ceilings;
 pub mod changes;
 pub mod clients;
 pub mod cluster;
@@ -26,6 +27,7 @@ pub mod push;
 pub mod queues;
 pub mod tokens;
 pub mod traffic;
+pub mod usage;
 pub mod users;
 
 use crate::api::Catalog;
@@ -38,6 +40,7 @@ pub fn catalog() -> Catalog {
     audit::api::register(&mut catalog);
     backlogs::api::register(&mut catalog);
     brokers::api::register(&mut catalog);
+    ceilings::api::register(&mut catalog);
     changes::api::register(&mut catalog);
     clients::api::register(&mut catalog);
     cluster::api::register(&mut catalog);
@@ -56,6 +59,7 @@ pub fn catalog() -> Catalog {
     queues::api::register(&mut catalog);
     tokens::api::register(&mut catalog);
     traffic::api::register(&mut catalog);
+    usage::api::register(&mut catalog);
     users::api::register(&mut catalog);
     catalog
 }

@@ -121,6 +121,10 @@ fn one_of_each() -> Vec<Case> {
         Viewer "" tokens::actions::describe_own, a::DescribeOwnTokenRequest {};
         Viewer "" traffic::actions::history, a::HistoryRequest {};
         Viewer "" traffic::actions::counters, a::CountersRequest {};
+        Viewer "" resources::usage::actions::current, a::CurrentUsageRequest {};
+        Viewer "" resources::usage::actions::days, a::UsageDaysRequest {};
+        Viewer "" resources::ceilings::actions::list, a::ListCeilingsRequest {};
+        Admin "update ceilings" resources::ceilings::actions::update, a::UpdateCeilingsRequest { namespace };
         Viewer "" traffic::actions::sample, a::SampleRequest { namespace, broker };
         Viewer "" clients::actions::list, a::ListClientsRequest { namespace, broker };
         Viewer "" clients::actions::refusals, a::ListRefusalsRequest { namespace, broker };

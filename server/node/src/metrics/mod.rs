@@ -4,6 +4,7 @@ mod load;
 mod memory;
 pub mod queues;
 pub mod sys_topics;
+pub mod usage;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use rookery_base::blocking::spawn_blocking;
+use rookery_base::blocking::{run_blocking, spawn_blocking};
 use rookery_base::consensus::{Consensus as _, LogEnd};
 use rookery_base::ids::{BrokerId, CellId, GroupId};
 use rookery_cluster::control::await_everywhere;
@@ -20,6 +20,7 @@ use rookery_query::requests::{
     HookStatus, IngestBacklog, LogEnds, OfflineSessions, Refusals, RetainedPart, SetQueue,
 };
 use rookery_query::status::{IngestStatus, LinkStatus, NodeStatus, PushStatus};
+use rookery_query::usage::CurrentUsage;
 use rookery_shard::Part;
 use rookery_shard::worker_api::ClientsAsked;
 use rookery_storage::messages::Amount;
@@ -62,6 +63,9 @@ pub fn handlers(admin: &Arc<Admin>) -> Handlers {
     });
     table.add_numbered(cells, read_backlog);
     table.add_numbered(cells, offline_sessions);
+    table.add_numbered(cells, async |cells, _, CurrentUsage(brokers)| {
+        Some(run_blocking(|| super::usage::here(&cells, |broker| brokers.contains(&broker))))
+    });
     table.add_numbered(cells, async |cells, cell, RemoveFromBacklog(removal)| {
         cells.get(cell)?.feeds.get()?.remove_from_backlog(removal).await
     });

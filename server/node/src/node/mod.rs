@@ -36,6 +36,7 @@ mod services;
 mod start;
 mod stop;
 mod sys_totals;
+mod usage;
 
 use std::sync::Arc;
 

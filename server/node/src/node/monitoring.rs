@@ -53,6 +53,7 @@ impl Health for NodeHealth {
         let (cells, view) = (&self.admin.cells, self.admin.metadata.view());
         self.admin.features.metrics(page);
         metrics::budgets(&cells.cluster().budgets, page);
+        metrics::usage::metrics(&super::usage::here(cells, |_| true).by_broker(), &view, page);
         metrics::load(&self.admin.links.load(), &super::load::backlog(cells), page);
         self.ports.get().into_iter().for_each(|ports| ports.metrics(page));
         let refusals = cells.cluster().admission.refusals.counts().into_iter();

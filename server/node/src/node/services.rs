@@ -2,6 +2,7 @@
 
 mod view;
 
+use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock, Weak};
@@ -15,7 +16,7 @@ use rookery_base::level::Level;
 use rookery_base::limits::SUBACK_BARRIER;
 use rookery_broker::budgets::Budgets;
 use rookery_broker::core::{
-    Admitted, AuthRequest, Bulletin, ConnKey, HookMessage, IngestBatch, Passed, Quota, Refusal, View,
+    Admitted, AuthRequest, Bulletin, ConnKey, HookMessage, IngestBatch, Passed, Quota, Refusal, Traffic, View,
 };
 use rookery_broker::transport::Incoming;
 use rookery_broker::{Mail, Mailbox, Services, SharedQuota};
@@ -45,6 +46,7 @@ use tonic::service::Routes;
 use super::cells::Cells;
 use super::home_cell::Contact;
 use super::migrate;
+use super::usage::UsageRecorder;
 use crate::features::Features;
 use crate::homes::Workers as _;
 use crate::metrics::ServingStats;
@@ -64,7 +66,7 @@ pub struct NodeServices {
     pub(super) has_imported: AtomicBool,
     pub sessions: Claims,
     pub control: Handle,
-    quota: SharedQuota,
+    pub(super) quota: SharedQuota,
     /// Permits to count subscribers on other nodes.
     counts: Semaphore,
     /// The figures below `$SYS`; `None` if they are off.
@@ -96,6 +98,7 @@ pub struct Parts {
     pub sys_interval: Option<Duration>,
     /// See [`NodeFigures::demand`].
     pub sys_demand: Arc<Notify>,
+    pub(super) usage: Arc<UsageRecorder>,
     pub admission_delay: Duration,
     pub clock: SharedClock,
     pub consensus: SharedConsensus,
@@ -239,6 +242,10 @@ impl Services for NodeServices {
 
     fn bulletin(&self) -> Option<Box<dyn Bulletin>> {
         Some(Box::new(NodeFigures { feeds: self.feeds.get().cloned(), ..self.figures.clone()? }))
+    }
+
+    fn meter(&self, traffic: BTreeMap<BrokerId, Traffic>) {
+        self.usage.count(traffic);
     }
 
     fn recognise(&self, request: &AuthRequest) -> Option<Admitted> {

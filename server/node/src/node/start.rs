@@ -38,6 +38,7 @@ use super::home_cell::Contact;
 use super::monitoring::NodeHealth;
 use super::peer_port::PeerPort;
 use super::services::Parts;
+use super::usage::{self, UsageFile, UsageRecorder};
 use super::{Administration, Host, Node, answers, drain, follow, history, load, local, migrate, recovery, sys_totals};
 use crate::features::Features;
 use crate::homes::{self};
@@ -165,6 +166,7 @@ impl Node {
             consensus: consensus.clone(),
             replicas: shards.of(CellId::CLUSTER).sources(),
         });
+        let usage_file = UsageFile::new(stores.disk.clone(), &config.node.data_dir);
         let cells = Cells::new(Parts {
             cell: CellId::CLUSTER,
             lease: lease.clone(),
@@ -177,6 +179,7 @@ impl Node {
             workers: config.node.workers,
             sys_interval: config.limits.sys_interval,
             sys_demand: Arc::default(),
+            usage: Arc::new(UsageRecorder::open(usage_file, metadata.clone(), clock.clone(), rng.clone())),
             admission_delay: config.limits.admission_delay,
             clock: clock.clone(),
             consensus: consensus.clone(),
@@ -276,6 +279,7 @@ impl Node {
         };
         tasks.spawn(drain::follow(admin.clone()));
         tasks.spawn(history::record(admin.clone()));
+        tasks.spawn(usage::record(admin.clone()));
         tasks.spawn(sys_totals::collect(admin.clone()));
         tasks.spawn(load::watch(admin.clone(), host.clone(), stores.paced.clone(), stores.is_saturated.clone()));
         tasks.spawn(recovery::follow(files.node, metadata.clone(), groups.clone()));

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{OptionFuture, join, join_all};
 use rookery_base::ids::CellId;
 use rookery_broker::Mail;
 use rookery_broker::mqtt::codec::ReasonCode;
@@ -48,6 +48,7 @@ impl Node {
             services.sessions.stop();
         }
         self.tasks.shutdown().await;
+        self.cells.cluster().usage.save();
         if let Some(port) = self.port.take() {
             port.close().await;
         }
@@ -85,7 +86,9 @@ impl Node {
             worker.ended().await;
         }
         if !matches!(end, Ok(End::IncarnationOver)) {
-            let _ = timeout(FAREWELL, services.lease.end()).await;
+            // The cell of the cluster ends last. A home must not wait for the metadata, which it may not reach.
+            let usage = OptionFuture::from((services.cell == CellId::CLUSTER).then(|| services.usage.flush()));
+            let _ = timeout(FAREWELL, join(usage, services.lease.end())).await;
         }
         forward.stop();
     }

@@ -1,16 +1,17 @@
 //! Carries out a plan. Every step can be repeated.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 
 use rookery_base::plain::plain;
-use rookery_metadata::BrokerLimits;
+use rookery_metadata::{BrokerLimits, exceeds_ceiling};
 use rookery_proto::admin::access_client::AccessClient;
 use rookery_proto::admin::brokers_client::BrokersClient;
+use rookery_proto::admin::ceilings_client::CeilingsClient;
 use rookery_proto::admin::links_client::LinksClient;
 use rookery_proto::admin::users_client::UsersClient;
 use rookery_proto::admin::{
-    CreateLinkRequest, DescribeAccessRequest, Link, ListLinksRequest, ListUsersRequest, UpdateAccessRequest,
-    UpdateBrokerRequest, UserRequest,
+    Ceiling, CreateLinkRequest, DescribeAccessRequest, Link, ListCeilingsRequest, ListLinksRequest, ListUsersRequest,
+    UpdateAccessRequest, UpdateBrokerRequest, UserRequest,
 };
 use rookery_telemetry::tell;
 
@@ -84,7 +85,7 @@ fn set_limits(api: &Api, of: &Of, plan: &Plan) -> Result<(), Failure> {
     let is_large = |(key, value): &(String, String)| {
         value.parse().is_ok_and(|value| BrokerLimits::allows_large_packets(key, value))
     };
-    let (large, usual) = plan.limits.clone().into_iter().partition(is_large);
+    let (large, usual) = within_ceilings(api, of, plan.limits.clone())?.into_iter().partition(is_large);
     update_broker(api, of, UpdateBrokerRequest { limits: usual, ..<_>::default() })?;
     if large.is_empty() {
         return Ok(());
@@ -97,6 +98,24 @@ fn set_limits(api: &Api, of: &Of, plan: &Plan) -> Result<(), Failure> {
         }
         other => other,
     }
+}
+
+/// Lowers limits to their ceilings. Otherwise every import would be refused, because mosquitto has few limits.
+fn within_ceilings(
+    api: &Api,
+    of: &Of,
+    mut limits: HashMap<String, String>,
+) -> Result<HashMap<String, String>, Failure> {
+    let asked = ListCeilingsRequest { namespace: of.namespace.clone(), ..<_>::default() };
+    for Ceiling { name, value: ceiling, .. } in call!(api, CeilingsClient.list(asked))?.ceilings {
+        if let Some(text) = limits.get_mut(&name)
+            && text.parse().is_ok_and(|value| exceeds_ceiling(&name, value, ceiling))
+        {
+            tell(&format!("the limit {name} is lowered to its ceiling of {ceiling}"));
+            *text = ceiling.to_string();
+        }
+    }
+    Ok(limits)
 }
 
 fn update_broker(api: &Api, of: &Of, change: UpdateBrokerRequest) -> Result<(), Failure> {

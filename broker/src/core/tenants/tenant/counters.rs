@@ -1,11 +1,14 @@
 //! A tenant's counters and its account of memory.
 
+use std::collections::BTreeMap;
+
+use rookery_base::ids::BrokerId;
 use rookery_base::topics::ShareStrategy;
 
 use super::Tenant;
 use crate::core::stats::DropReason;
 use crate::core::tenants::account::{MemoryLimit, Usage};
-use crate::core::tenants::{Counts, Figures, MemoryBudget};
+use crate::core::tenants::{Counts, Figures, MemoryBudget, Traffic};
 
 impl Tenant {
     /// A client is served, or a session is prepared for keeping.
@@ -83,6 +86,15 @@ impl Tenant {
             connected,
             subscriptions: self.subscriptions,
             shared_subscriptions: self.shared_subscriptions,
+        }
+    }
+
+    /// Adds its traffic since the last call to `all`.
+    pub(in crate::core::tenants) fn meter(&mut self, all: &mut BTreeMap<BrokerId, Traffic>) {
+        let now = self.counts.traffic();
+        if now != self.metered {
+            all.entry(self.broker).or_default().add_difference(self.metered, now);
+            self.metered = now;
         }
     }
 

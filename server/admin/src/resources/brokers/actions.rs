@@ -49,8 +49,12 @@ pub async fn create(call: Call, r: admin::CreateBrokerRequest) -> ApiResult<admi
     settings.on_publish_headers =
         checked_headers(&caller, id, settings.on_publish.as_deref(), &r.on_publish_headers)?.flatten();
     let keys = vec![generate_key(&sealer, caller.rng.as_ref()), generate_key(&sealer, caller.rng.as_ref())];
-    let command =
-        || Ok(CommandBody::CreateBroker { id, namespace: caller.namespace(&namespace)?.id, name, settings, keys });
+    let command = || {
+        let namespace = caller.namespace(&namespace)?.id;
+        // The state machine would lower these limits like those of the preset.
+        caller.state.check_ceilings(namespace, &limits)?;
+        Ok(CommandBody::CreateBroker { id, namespace, name, settings, keys })
+    };
     let (first, created) = caller.write(command).await?;
     // A retry gets the outcome of the first try, which had another ID.
     let id = if let Some(Created::Broker(first)) = created { first } else { id };

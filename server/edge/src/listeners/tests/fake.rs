@@ -201,6 +201,8 @@ impl Services for Fake {
         Box::new(Tally::default())
     }
 
+    fn meter(&self, _: std::collections::BTreeMap<BrokerId, rookery_broker::core::Traffic>) {}
+
     fn bulletin(&self) -> Option<Box<dyn Bulletin>> {
         None
     }

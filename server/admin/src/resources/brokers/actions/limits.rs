@@ -22,7 +22,7 @@ pub fn parse(texts: &HashMap<String, String>) -> ApiResult<Limits> {
     let known: BTreeMap<&str, LimitEntry> = BrokerLimits::default().entries().into_iter().map(|l| (l.key, l)).collect();
     let mut limits = Vec::new();
     for (key, text) in texts {
-        let Some(limit) = known.get(key.trim().to_ascii_lowercase().replace('-', "_").as_str()) else {
+        let Some(limit) = known.get(canonical_name(key).as_str()) else {
             let names: Vec<_> = known.keys().copied().collect();
             return Err(ApiError::invalid(format!("there is no limit {key:?}, only {}", names.join(", "))));
         };
@@ -33,6 +33,11 @@ pub fn parse(texts: &HashMap<String, String>) -> ApiResult<Limits> {
         return Err(ApiError::invalid(format!("the limit {} occurs twice", twice[0].0)));
     }
     Ok(limits)
+}
+
+/// Callers may write names in upper case, and with `-`.
+pub fn canonical_name(name: &str) -> String {
+    name.trim().to_ascii_lowercase().replace('-', "_")
 }
 
 /// The values that nodes can enforce of a limit that is a number. The metadata checks less, because it must apply the
@@ -53,20 +58,25 @@ fn range(key: &str) -> RangeInclusive<u64> {
     }
 }
 
+/// Parses the value of a limit that is a number. Sizes and times may have units.
+pub fn number(key: &str, text: &str) -> ApiResult<u64> {
+    let range = range(key);
+    let with_unit = || match key {
+        key if key.contains("bytes") => size(text).ok(),
+        key if key.ends_with("_s") && !key.ends_with("_per_s") => whole_seconds(text).ok(),
+        _ => None,
+    };
+    let has_unit = text.ends_with(char::is_alphabetic);
+    let number = if has_unit { with_unit() } else { without_separators(text).parse().ok() };
+    number.filter(|value| range.contains(value)).ok_or_else(|| {
+        let (least, most) = range.into_inner();
+        ApiError::invalid(format!("{key} must be a whole number from {least} to {most}, not {text:?}"))
+    })
+}
+
 fn value(limit: &LimitEntry, text: &str) -> ApiResult<u64> {
     if limit.words.is_empty() {
-        let range = range(limit.key);
-        let with_unit = || match limit.key {
-            key if key.contains("bytes") => size(text).ok(),
-            key if key.ends_with("_s") && !key.ends_with("_per_s") => whole_seconds(text).ok(),
-            _ => None,
-        };
-        let has_unit = text.ends_with(char::is_alphabetic);
-        let number = if has_unit { with_unit() } else { without_separators(text).parse().ok() };
-        return number.filter(|value| range.contains(value)).ok_or_else(|| {
-            let (least, most) = range.into_inner();
-            ApiError::invalid(format!("{} must be a whole number from {least} to {most}, not {text:?}", limit.key))
-        });
+        return number(limit.key, text);
     }
     let known = limit.words.iter().position(|word| word.eq_ignore_ascii_case(&text.replace('-', "_")));
     let unknown = || ApiError::invalid(format!("{} must be {}, not {text:?}", limit.key, limit.words.join(" or ")));
