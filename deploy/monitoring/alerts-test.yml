@@ -130,6 +130,32 @@ tests:
               summary: a cannot deliver the ingest stuck
               description: "`rookery ingest status` says why. When its log is full, its clients have to wait."
 
+  - name: a certificate expires on one node
+    interval: 30s
+    input_series:
+      - {series: 'rookery_certificate_expiry_timestamp_seconds{job="rookery", instance="a", kind="file", name="tls.crt"}', values: 900x40}
+      - {series: 'rookery_certificate_expiring{job="rookery", instance="a", kind="file", name="tls.crt"}', values: 0x9 1x30}
+      - {series: 'rookery_certificate_expiry_timestamp_seconds{job="rookery", instance="b", kind="file", name="tls.crt"}', values: 5000000x40}
+      - {series: 'rookery_certificate_expiring{job="rookery", instance="b", kind="file", name="tls.crt"}', values: 0x40}
+    alert_rule_test:
+      - {alertname: RookeryCertificateExpiring, eval_time: 2m}
+      - {alertname: RookeryCertificateExpired, eval_time: 10m}
+      - alertname: RookeryCertificateExpiring
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: rookery, kind: file, name: tls.crt}
+            exp_annotations:
+              summary: The certificate tls.crt of rookery expires in 5m 0s
+              description: "`rookery cluster status` names the nodes, and says how to replace it."
+      - {alertname: RookeryCertificateExpiring, eval_time: 16m}
+      - alertname: RookeryCertificateExpired
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: rookery, kind: file, name: tls.crt}
+            exp_annotations:
+              summary: The certificate tls.crt of rookery has expired
+              description: Clients cannot connect. `rookery cluster status` names the nodes, and says how to replace it.
+
   - name: a burst passes by itself, and an overload lasts
     interval: 30s
     input_series:

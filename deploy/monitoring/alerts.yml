@@ -130,6 +130,21 @@ groups:
           summary: A broker of {{ $labels.job }} has as many retained messages as it may
           description: New ones are delivered, but not kept. Raise its limit, or delete some.
 
+      - alert: RookeryCertificateExpiring
+        expr: min by (job, kind, name) (rookery_certificate_expiry_timestamp_seconds and rookery_certificate_expiring == 1) - time() > 0
+        labels: {severity: warning}
+        annotations:
+          summary: The certificate {{ $labels.name }} of {{ $labels.job }} expires in {{ $value | humanizeDuration }}
+          description: "`rookery cluster status` names the nodes, and says how to replace it."
+
+      # A tenant's certificate must not page the operator.
+      - alert: RookeryCertificateExpired
+        expr: min by (job, kind, name) (rookery_certificate_expiry_timestamp_seconds{kind!~"client_ca|bridge"}) <= time()
+        labels: {severity: critical}
+        annotations:
+          summary: The certificate {{ $labels.name }} of {{ $labels.job }} has expired
+          description: Clients cannot connect. `rookery cluster status` names the nodes, and says how to replace it.
+
       - alert: RookeryCertificateRefused
         expr: increase(rookery_certificate_reloads_total{result="refused"}[1h]) > 0
         labels: {severity: warning}

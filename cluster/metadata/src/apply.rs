@@ -81,6 +81,8 @@ pub(super) fn run(state: &mut State, cx: Cx, body: &Body) -> Answer {
             run(state, cx, change)
         }
         Body::Trust(command) => trust::run(state, cx, command),
+        Body::Ca(change) => super::ca_rotation::run(state, cx, change),
+        Body::Domain(broker, change) => super::domains::run(state, cx, *broker, change),
         Body::Names(change) => former_names::run(state, cx, change),
         Body::Stored(change) => stored::run(state, cx, change),
         Body::Administer(command) => administration::run(state, cx, command),

@@ -356,6 +356,7 @@ fn take_broker(state: &mut State, cx: Cx, broker: &Broker) {
         state.index.kids.insert(key.kid.clone(), id);
     }
     let mut broker = Broker { restricted_at: cx.index, ..broker.clone() };
+    super::domains::restore(state, &mut broker);
     // Its `Entry::Trust` comes next, and says more. A backup from before `Level::ACCESS_CONTROL` has none.
     if state.level >= Level::ACCESS_CONTROL {
         trust::assume_unlimited(&mut broker);

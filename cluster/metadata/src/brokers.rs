@@ -107,6 +107,8 @@ pub struct Broker {
     /// The longest lifetime of credentials that the active key may have signed, seconds, if the expiration was changed
     /// since that key is active, or may have been. `Some(None)`: unlimited.
     pub past_lifetime: Option<Option<u64>>,
+    /// Its custom domains.
+    pub domains: Vec<String>,
 }
 
 impl Broker {
@@ -160,8 +162,18 @@ pub(super) fn create(
     }
     let (name, settings, restricted_at) = (name.clone(), settings.clone(), cx.index);
     let (created_on, modified_on) = (cx.at, cx.at);
-    let mut broker =
-        Broker { id, namespace, name, settings, keys, created_on, modified_on, restricted_at, past_lifetime: None };
+    let mut broker = Broker {
+        id,
+        namespace,
+        name,
+        settings,
+        keys,
+        created_on,
+        modified_on,
+        restricted_at,
+        past_lifetime: None,
+        domains: Vec::new(),
+    };
     super::ceilings::lower(state, &mut broker);
     state.index.brokers.insert(place, id);
     state.brokers.insert(id, Arc::new(broker));
@@ -222,6 +234,9 @@ pub(super) fn delete(state: &mut State, cx: Cx, id: BrokerId) -> Answer {
         keys::forget(state, &key.kid);
     }
     state.index.brokers.remove(&(broker.namespace, broker.name.clone()));
+    for domain in &broker.domains {
+        state.index.domains.remove(domain);
+    }
     state.former_names.forget_broker(broker.namespace, id);
     state.revocations.remove(&id);
     state.stored.forget(id);

@@ -9,6 +9,7 @@ use rookery_base::ids::ClusterId;
 use serde::{Deserialize, Serialize};
 
 use super::apply::{Answer, Cx};
+use super::ca_rotation::CaRotation;
 use super::command::CommandBody as Body;
 use super::journal::Change;
 use super::outcome::{Outcome, Refused};
@@ -31,6 +32,8 @@ pub struct Cluster {
     pub sealed_ca_key: Bytes,
     /// Further secrets shared by the nodes, encrypted with the same key.
     pub sealed_secrets: Bytes,
+    /// `None` until the CA is rotated for the first time. `ca_pem` is always the CA that signs.
+    pub ca_rotation: Option<CaRotation>,
 }
 
 impl fmt::Debug for Cluster {
@@ -60,6 +63,7 @@ pub(super) fn run(state: &mut State, cx: Cx, body: &Body) -> Answer {
                 ca_pem: ca_pem.clone(),
                 sealed_ca_key: sealed_ca_key.clone().into(),
                 sealed_secrets: sealed_secrets.clone().into(),
+                ca_rotation: None,
             };
             init(state, cx, cluster, *shards)
         }

@@ -14,7 +14,9 @@ use super::administration::Administer;
 use super::backup::Entry;
 use super::brokers::rules::RulesChange;
 use super::brokers::{BrokerPatch, BrokerSettings};
+use super::ca_rotation::CaChange;
 use super::ceilings::CeilingScope;
+use super::domains::DomainChange;
 use super::encoding::{self, Release, decode_record};
 use super::former_names::NameChange;
 use super::homes::HomeChange;
@@ -249,6 +251,10 @@ pub enum CommandBody {
     RecordUsage(Vec<UsageRow>),
     /// Sets ceilings by name, and removes those without a value.
     ChangeCeilings(CeilingScope, Vec<(String, Option<u64>)>),
+    /// Adds or removes a custom domain of a broker.
+    Domain(BrokerId, DomainChange),
+    /// Rotates the cluster's CA.
+    Ca(CaChange),
 }
 
 impl CommandBody {

@@ -99,6 +99,7 @@ pub(super) struct Index {
     pub(super) namespaces: OrdMap<Name, NamespaceId>,
     pub(super) brokers: OrdMap<(NamespaceId, Name), BrokerId>,
     pub(super) kids: OrdMap<Kid, BrokerId>,
+    pub(super) domains: OrdMap<String, BrokerId>,
     pub(super) lists: Lists,
     pub(super) live: Arc<BTreeMap<NodeId, IncarnationNumber>>,
 }
@@ -247,6 +248,7 @@ impl State {
         }
         for broker in self.brokers.values() {
             index.brokers.insert((broker.namespace, broker.name.clone()), broker.id);
+            index.domains.extend(broker.domains.iter().map(|domain| (domain.clone(), broker.id)));
             for key in &broker.keys {
                 index.kids.insert(key.kid.clone(), broker.id);
             }

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::apply::{Answer, Cx};
 use super::brokers::client_auth::{self, ClientAuth, ClientAuthPatch};
 use super::brokers::{self, Broker};
+use super::ca_rotation::CaPhase;
 use super::cluster::Cluster;
 use super::keys::{self, Kid, MAX_SEALED_BYTES, NewKey};
 use super::nodes::{self, Lease};
@@ -210,6 +211,11 @@ fn reseal(
         return Err(Refused::invalid("an encrypted private key is too long"));
     }
     if let Some(cluster) = state.cluster.as_ref().filter(|_| !authority.is_empty()) {
+        if cluster.ca_phase() != CaPhase::Idle {
+            return Err(Refused::precondition(
+                "the master key cannot change during a rotation of the CA; nothing was changed: finish or cancel the rotation",
+            ));
+        }
         let changed = Cluster { sealed_ca_key: authority.clone(), ..cluster.as_ref().clone() };
         state.cluster = Some(Arc::new(changed));
     }

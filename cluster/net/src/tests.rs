@@ -213,7 +213,7 @@ async fn the_peer_protocol_needs_a_client_certificate() {
     let ca = ca(CLUSTER);
     let node = serve(&ca).await;
     let own = tls(&ca, CLUSTER, 2);
-    let mut config = (*join_client_config(ca.hash(), clock()).unwrap()).clone();
+    let mut config = (*join_client_config(&[ca.hash()], clock()).unwrap()).clone();
     for protocol in [crate::pki::ALPN_PEER, crate::pki::ALPN_JOIN, b"h2"] {
         config.alpn_protocols = vec![protocol.to_vec()];
         let tcp = TokioNet.connect(&node.at.to_string()).await.unwrap();

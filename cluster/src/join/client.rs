@@ -78,8 +78,8 @@ pub async fn join(
         }
     };
     let files = take(reply, request.name, own.key_pem)?;
-    // The certificate must be signed by the authority that the token named, and must belong to this node.
-    if files.tls(clock)?.ca_hash() != token.ca {
+    // The CAs must include the one that the token named, and the certificate must belong to this node.
+    if !files.tls(clock)?.trusted_hashes().contains(&token.ca) {
         return Err(JoinError::BadReply("it comes from another CA than the join token".to_owned()));
     }
     Ok(files)
@@ -92,7 +92,7 @@ async fn ask(
     pin: CaHash,
     request: proto::JoinRequest,
 ) -> Result<proto::JoinReply, JoinError> {
-    let channel = open(net, clock, at, pin, None).await?;
+    let channel = open(net, clock, at, &[pin], None).await?;
     match timeout(CALL_TIMEOUT, JoinClient::new(channel).join(request)).await {
         Ok(answer) => Ok(answer.map_err(|status| refused(at, &status))?.into_inner()),
         Err(_) => Err(JoinError::Unavailable("no response in time".to_owned())),
@@ -100,15 +100,15 @@ async fn ask(
 }
 
 /// Asks the node at `at` what it knows about a node. It must belong to the same cluster, whose authority has
-/// the hash `pin`.
+/// one of the hashes `pins`.
 pub async fn standing(
     net: &dyn Net,
     clock: SharedClock,
     at: &str,
-    pin: CaHash,
+    pins: &[CaHash],
     NodeName { node, cluster }: NodeName,
 ) -> Result<Standing, JoinError> {
-    let channel = open(net, &clock, at, pin, Some(cluster)).await?;
+    let channel = open(net, &clock, at, pins, Some(cluster)).await?;
     let mut client = JoinClient::new(channel);
     match timeout(CONNECT_TIMEOUT, client.standing(proto::StandingRequest { node: node.0 })).await {
         Ok(Ok(answer)) => {
@@ -131,10 +131,10 @@ async fn open(
     net: &dyn Net,
     clock: &SharedClock,
     at: &str,
-    pin: CaHash,
+    pins: &[CaHash],
     cluster: Option<ClusterId>,
 ) -> Result<Channel, JoinError> {
-    let stream = match timeout(CONNECT_TIMEOUT, connect(net, clock.clone(), at, pin)).await {
+    let stream = match timeout(CONNECT_TIMEOUT, connect(net, clock.clone(), at, pins)).await {
         Ok(connected) => connected?,
         Err(_) => return Err(unreachable(at, "no response in time")),
     };
@@ -144,8 +144,8 @@ async fn open(
     channel_over(stream).await.map_err(|e| version(at, e))
 }
 
-async fn connect(net: &dyn Net, clock: SharedClock, at: &str, pin: CaHash) -> Result<Tls, JoinError> {
-    let config = join_client_config(pin, clock)?;
+async fn connect(net: &dyn Net, clock: SharedClock, at: &str, pins: &[CaHash]) -> Result<Tls, JoinError> {
+    let config = join_client_config(pins, clock)?;
     let tcp = net.connect(at).await.map_err(|e| unreachable(at, e))?;
     // The node is verified by the authority's hash, not by this name.
     let name = ServerName::try_from("joining.rookery.internal").map_err(|e| unreachable(at, e))?;

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! node.json              the node, its cluster, and peers; written last, so that its presence means "joined"
-//! pki/ca.crt             the authority's certificate
+//! pki/ca.crt             the authority's certificate; during a rotation, the old and the new one
 //! pki/node.crt           the node's certificate; a renewal replaces only this file and keeps the key
 //! pki/node.key           the node's private key
 //! secrets/cluster.key    the cluster's secrets
@@ -45,7 +45,7 @@ pub struct NodeFiles {
     /// Peer ports of the other nodes, as this node last knew them. They serve for the first contact, before the node
     /// has the metadata.
     pub peers: BTreeMap<NodeId, String>,
-    /// The authority's certificate, PEM.
+    /// The certificates of the trusted CAs, PEM.
     pub ca_pem: String,
     /// This node's certificate, PEM.
     pub cert_pem: String,
@@ -222,6 +222,11 @@ impl NodeFiles {
     /// Replaces the certificate file.
     pub fn store_certificate(data: &Path, cert_pem: &str) -> io::Result<()> {
         write_atomic(&data.join(CERTIFICATE), cert_pem.as_bytes())
+    }
+
+    /// Replaces the file with the trusted CAs.
+    pub fn store_authorities(data: &Path, bundle: &str) -> io::Result<()> {
+        write_atomic(&data.join(CA), bundle.as_bytes())
     }
 
     /// The node's TLS configurations.

@@ -22,7 +22,7 @@ use std::net::SocketAddr;
 pub use addresses::{AddressExchange, address_service};
 pub use client::{Joining, join, standing};
 pub use files::NodeFiles;
-pub use renew::{AskForCertificate, keep_renewed};
+pub use renew::Renewal;
 use rookery_base::consensus::BoxFuture;
 use rookery_base::ids::{ClusterId, IncarnationNumber, NodeId};
 use rookery_net::pki::{ClusterSecrets, PkiError};
@@ -66,7 +66,7 @@ pub struct JoinReply {
     pub cluster: ClusterId,
     /// Its certificate, PEM.
     pub certificate_pem: String,
-    /// The authority's certificate, PEM.
+    /// The certificates of the trusted CAs, PEM.
     pub ca_pem: String,
     /// The cluster's secrets.
     pub secrets: ClusterSecrets,
@@ -138,7 +138,7 @@ pub enum JoinError {
     /// Another cluster answers at this address. The token's secret was not sent.
     #[error(
         "{at} belongs to another cluster than the join token, or somebody intercepts the connection; the token was \
-         not sent. Check the address and the token"
+         not sent. Check the address and the token. After a rotation of the CA, make a new token"
     )]
     WrongAuthority {
         /// `host:port`.

@@ -64,14 +64,14 @@ impl JoinAuthority for Authority {
 async fn anybody_may_ask_whether_a_node_was_removed() {
     let cluster = cluster().await;
     let name = |node, cluster| rookery_net::pki::NodeName { node: NodeId(node), cluster };
-    let ask = async |node| standing(&TokioNet, clock(), &cluster.at, cluster.token.ca, name(node, CLUSTER)).await;
+    let ask = async |node| standing(&TokioNet, clock(), &cluster.at, &[cluster.token.ca], name(node, CLUSTER)).await;
     let member = Standing::Member { incarnation: IncarnationNumber(4), live: true, address: "one:1".to_owned() };
     assert_eq!(ask(1).await.unwrap(), member);
     assert_eq!(ask(9).await.unwrap(), Standing::Removed);
     assert_eq!(ask(100).await.unwrap(), Standing::Unknown);
-    let other = standing(&TokioNet, clock(), &cluster.at, CaHash([7; 32]), name(9, CLUSTER)).await.unwrap_err();
+    let other = standing(&TokioNet, clock(), &cluster.at, &[CaHash([7; 32])], name(9, CLUSTER)).await.unwrap_err();
     assert!(matches!(other, JoinError::WrongAuthority { .. }), "another cluster's answer must not count: {other}");
-    let restored = standing(&TokioNet, clock(), &cluster.at, cluster.token.ca, name(9, ClusterId(1))).await;
+    let restored = standing(&TokioNet, clock(), &cluster.at, &[cluster.token.ca], name(9, ClusterId(1))).await;
     assert!(matches!(restored, Err(JoinError::WrongAuthority { .. })), "nor with the same authority: {restored:?}");
 }
 
@@ -296,32 +296,47 @@ fn a_founded_cluster_has_a_first_node_whose_files_fit_together() {
     assert!(!tls.renewal_due(now()));
 }
 
-/// Starts a node as `host`, whose certificate was made at `made` for 192.0.2.1, and waits until the certificate is
-/// replaced.
+fn renewal(files: &NodeFiles, data: &Directory, host: &str) -> Renewal {
+    files.store(&data.0).unwrap();
+    Renewal {
+        tls: files.tls(clock()).unwrap(),
+        data: data.0.clone(),
+        key_pem: files.key_pem.clone(),
+        hosts: vec![host.to_owned()],
+        clock: clock(),
+        rng: Arc::new(SystemRng),
+    }
+}
+
+fn stored_tls(data: &Directory) -> Arc<NodeTls> {
+    NodeFiles::load(&data.0).unwrap().unwrap().tls(clock()).unwrap()
+}
+
+/// Renews the certificate of a node at `host`. The old one was made at `made` for 192.0.2.1.
 async fn renewed_as(host: &str, made: UnixMillis) {
     let (files, ca) = NodeFiles::found("one", &["192.0.2.1".to_owned()], made, &SystemRng).unwrap();
     let data = Directory::new(&format!("renew-{host}"));
-    files.store(&data.0).unwrap();
-    let tls = files.tls(clock()).unwrap();
-    let hosts = vec![host.to_owned()];
-    assert!(tls.renewal_due(now()) || !tls.covers(&hosts));
-    let (ca, of_request) = (Arc::new(ca), hosts.clone());
-    let ask: AskForCertificate = Arc::new(move |pem| {
-        let (ca, hosts) = (ca.clone(), of_request.clone());
-        Box::pin(async move { Ok(ca.issue_node_cert(&pem, NodeId(1), &hosts, now(), &SystemRng)?) })
-    });
-    let key = files.key_pem.clone();
-    let keeping = tokio::spawn(keep_renewed(tls.clone(), data.0.clone(), key, hosts.clone(), ask, clock()));
-    let renewed = || NodeFiles::load(&data.0).unwrap().unwrap();
-    let replaced = async {
-        while renewed().cert_pem == files.cert_pem {
-            tokio::time::sleep(std::time::Duration::from_millis(5)).await;
-        }
-    };
-    tokio::time::timeout(std::time::Duration::from_secs(60), replaced).await.expect("the certificate is replaced");
-    assert!(!tls.renewal_due(now()) && tls.covers(&hosts));
-    renewed().tls(clock()).unwrap();
-    keeping.abort();
+    let renewal = renewal(&files, &data, host);
+    assert!(renewal.is_due());
+    renewal.renew(&ca).await.unwrap();
+    assert!(!renewal.is_due());
+    assert!(!Renewal { tls: stored_tls(&data), ..renewal }.is_due());
+}
+
+#[tokio::test]
+async fn the_files_belong_together_after_each_write_of_a_rotation() {
+    let (files, old) = NodeFiles::found("one", &[], now(), &SystemRng).unwrap();
+    let new = ClusterCa::successor(files.cluster, 1, now(), &SystemRng).unwrap();
+    let data = Directory::new("rotate");
+    let renewal = renewal(&files, &data, "192.0.2.1");
+    assert!(renewal.renew(&new).await.is_err(), "the new CA is not trusted");
+    assert!(renewal.trust(new.cert_pem().to_owned()).await.is_err(), "the old CA is in use");
+    renewal.trust([old.cert_pem(), new.cert_pem()].concat()).await.unwrap();
+    assert_eq!(stored_tls(&data).ca_hash(), old.hash());
+    renewal.renew(&new).await.unwrap();
+    assert_eq!(stored_tls(&data).ca_hash(), new.hash());
+    renewal.trust(new.cert_pem().to_owned()).await.unwrap();
+    assert_eq!(stored_tls(&data).trusted_hashes(), [new.hash()]);
 }
 
 #[tokio::test]

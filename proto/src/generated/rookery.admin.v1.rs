@@ -224,6 +224,9 @@ pub struct Broker {
     /// Names that it had before, and that still work.
     #[prost(string, repeated, tag = "21")]
     pub former_names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Its custom domains.
+    #[prost(string, repeated, tag = "24")]
+    pub domains: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Filters of the messages that go to the hook; empty: all messages.
     #[prost(string, repeated, tag = "31")]
     pub on_publish_topics: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
@@ -251,6 +254,20 @@ pub struct Broker {
     /// The names of the hook's own headers.
     #[prost(string, repeated, tag = "46")]
     pub on_publish_headers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BrokerDomainRequest {
+    /// Name or ID.
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    /// Name or ID.
+    #[prost(string, tag = "2")]
+    pub broker: ::prost::alloc::string::String,
+    /// A host name outside `node.domain`, such as `mqtt.example.org`.
+    #[prost(string, tag = "3")]
+    pub domain: ::prost::alloc::string::String,
+    #[prost(string, tag = "15")]
+    pub request_id: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FreeBrokerNameRequest {
@@ -666,6 +683,35 @@ pub struct RemoveKeyRequest {
     pub kid: ::prost::alloc::string::String,
     #[prost(string, tag = "15")]
     pub request_id: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DescribeCaRequest {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RotateCaRequest {
+    /// `start`: trust a new CA too. `switch`: sign with it. `finish`: stop trusting the old one.
+    /// `revert` undoes `switch`, and `cancel` undoes `start`.
+    #[prost(string, tag = "1")]
+    pub step: ::prost::alloc::string::String,
+    #[prost(string, tag = "15")]
+    pub request_id: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClusterCa {
+    /// `none`, `started` or `switched`.
+    #[prost(string, tag = "1")]
+    pub rotation: ::prost::alloc::string::String,
+    /// SHA-256 of the certificate of the CA that signs, hexadecimal.
+    #[prost(string, tag = "2")]
+    pub fingerprint: ::prost::alloc::string::String,
+    /// When that certificate expires.
+    #[prost(string, tag = "3")]
+    pub expires_on: ::prost::alloc::string::String,
+    /// The certificates that clients should trust, PEM. There are two during a rotation.
+    #[prost(string, tag = "4")]
+    pub bundle: ::prost::alloc::string::String,
+    /// The names of the nodes that have not stored the last step.
+    #[prost(string, repeated, tag = "5")]
+    pub pending_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ChangeSealingKeyRequest {}
@@ -4862,6 +4908,50 @@ pub mod brokers_client {
                 .insert(GrpcMethod::new("rookery.admin.v1.Brokers", "FreeName"));
             self.inner.unary(req, path, codec).await
         }
+        /// Gives a broker a custom domain. ALREADY_EXISTS if another broker has it. Needs an administrator of the whole cluster.
+        pub async fn add_domain(
+            &mut self,
+            request: impl tonic::IntoRequest<super::BrokerDomainRequest>,
+        ) -> std::result::Result<tonic::Response<super::Broker>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.Brokers/AddDomain",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.Brokers", "AddDomain"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Removes a custom domain. Open connections stay. Needs an administrator of the whole cluster.
+        pub async fn remove_domain(
+            &mut self,
+            request: impl tonic::IntoRequest<super::BrokerDomainRequest>,
+        ) -> std::result::Result<tonic::Response<super::Broker>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.Brokers/RemoveDomain",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.Brokers", "RemoveDomain"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Lists the credentials that the cluster stores, in no particular order. These are passwords; tokens are not stored.
         pub async fn list_credentials(
             &mut self,
@@ -4992,6 +5082,16 @@ pub mod brokers_server {
             &self,
             request: tonic::Request<super::FreeBrokerNameRequest>,
         ) -> std::result::Result<tonic::Response<super::FreeNameReply>, tonic::Status>;
+        /// Gives a broker a custom domain. ALREADY_EXISTS if another broker has it. Needs an administrator of the whole cluster.
+        async fn add_domain(
+            &self,
+            request: tonic::Request<super::BrokerDomainRequest>,
+        ) -> std::result::Result<tonic::Response<super::Broker>, tonic::Status>;
+        /// Removes a custom domain. Open connections stay. Needs an administrator of the whole cluster.
+        async fn remove_domain(
+            &self,
+            request: tonic::Request<super::BrokerDomainRequest>,
+        ) -> std::result::Result<tonic::Response<super::Broker>, tonic::Status>;
         /// Lists the credentials that the cluster stores, in no particular order. These are passwords; tokens are not stored.
         async fn list_credentials(
             &self,
@@ -5575,6 +5675,96 @@ pub mod brokers_server {
                     };
                     Box::pin(fut)
                 }
+                "/rookery.admin.v1.Brokers/AddDomain" => {
+                    #[allow(non_camel_case_types)]
+                    struct AddDomainSvc<T: Brokers>(pub Arc<T>);
+                    impl<
+                        T: Brokers,
+                    > tonic::server::UnaryService<super::BrokerDomainRequest>
+                    for AddDomainSvc<T> {
+                        type Response = super::Broker;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::BrokerDomainRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Brokers>::add_domain(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AddDomainSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/rookery.admin.v1.Brokers/RemoveDomain" => {
+                    #[allow(non_camel_case_types)]
+                    struct RemoveDomainSvc<T: Brokers>(pub Arc<T>);
+                    impl<
+                        T: Brokers,
+                    > tonic::server::UnaryService<super::BrokerDomainRequest>
+                    for RemoveDomainSvc<T> {
+                        type Response = super::Broker;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::BrokerDomainRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Brokers>::remove_domain(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RemoveDomainSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 "/rookery.admin.v1.Brokers/ListCredentials" => {
                     #[allow(non_camel_case_types)]
                     struct ListCredentialsSvc<T: Brokers>(pub Arc<T>);
@@ -5874,6 +6064,50 @@ pub mod keys_client {
                 .insert(GrpcMethod::new("rookery.admin.v1.Keys", "ChangeSealingKey"));
             self.inner.unary(req, path, codec).await
         }
+        /// The cluster's CA, and the state of its rotation.
+        pub async fn describe_ca(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DescribeCaRequest>,
+        ) -> std::result::Result<tonic::Response<super::ClusterCa>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.Keys/DescribeCa",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.Keys", "DescribeCa"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Takes one step in the rotation of the cluster's CA. FAILED_PRECONDITION if the step would lock a node out.
+        pub async fn rotate_ca(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RotateCaRequest>,
+        ) -> std::result::Result<tonic::Response<super::ClusterCa>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.Keys/RotateCa",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.Keys", "RotateCa"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -5910,6 +6144,16 @@ pub mod keys_server {
             tonic::Response<super::ChangeSealingKeyReply>,
             tonic::Status,
         >;
+        /// The cluster's CA, and the state of its rotation.
+        async fn describe_ca(
+            &self,
+            request: tonic::Request<super::DescribeCaRequest>,
+        ) -> std::result::Result<tonic::Response<super::ClusterCa>, tonic::Status>;
+        /// Takes one step in the rotation of the cluster's CA. FAILED_PRECONDITION if the step would lock a node out.
+        async fn rotate_ca(
+            &self,
+            request: tonic::Request<super::RotateCaRequest>,
+        ) -> std::result::Result<tonic::Response<super::ClusterCa>, tonic::Status>;
     }
     #[derive(Debug)]
     pub struct KeysServer<T> {
@@ -6103,6 +6347,92 @@ pub mod keys_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ChangeSealingKeySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/rookery.admin.v1.Keys/DescribeCa" => {
+                    #[allow(non_camel_case_types)]
+                    struct DescribeCaSvc<T: Keys>(pub Arc<T>);
+                    impl<T: Keys> tonic::server::UnaryService<super::DescribeCaRequest>
+                    for DescribeCaSvc<T> {
+                        type Response = super::ClusterCa;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DescribeCaRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Keys>::describe_ca(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DescribeCaSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/rookery.admin.v1.Keys/RotateCa" => {
+                    #[allow(non_camel_case_types)]
+                    struct RotateCaSvc<T: Keys>(pub Arc<T>);
+                    impl<T: Keys> tonic::server::UnaryService<super::RotateCaRequest>
+                    for RotateCaSvc<T> {
+                        type Response = super::ClusterCa;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RotateCaRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Keys>::rotate_ca(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RotateCaSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

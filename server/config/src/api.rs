@@ -14,6 +14,8 @@ pub struct ApiConfig {
     pub tls: ApiTls,
     /// `api.names`.
     pub names: Vec<String>,
+    /// Whether `api.prefer_certificate` is `operator`.
+    pub prefers_operator_certificate: bool,
     /// `api.rest`; `None` if it is off.
     pub rest: Option<SocketAddr>,
     /// `api.http`; `None` if it is off.
@@ -47,6 +49,7 @@ impl ApiConfig {
             rest,
             tls,
             names: values.texts("api.names"),
+            prefers_operator_certificate: values.text("api.prefer_certificate") == "operator",
             http,
             console: values.text("api.console") == "on",
         })

@@ -45,8 +45,15 @@ pub const FIELDS: &[Field] = &[
         kind: Kind::Domain,
         default: "rookery.localhost",
         doc: "The domain of the brokers' host names, which are `BROKER.NAMESPACE.DOMAIN`; the same on all nodes. A TLS \
-              server name (SNI) or Host header inside this domain selects the broker; any other name is ignored. Most \
-              resolvers send names under `localhost` to this machine without DNS.",
+              server name (SNI) or Host header inside this domain selects the broker, as a custom domain does; any \
+              other name is ignored. Most resolvers send names under `localhost` to this machine without DNS.",
+    },
+    Field {
+        key: "node.names",
+        kind: Kind::Hosts,
+        default: "",
+        doc: "Further names under which clients reach the node, such as that of a load balancer. On all ports, \
+              certificates from the cluster's CA cover them. They must not be inside `node.domain`.",
     },
     Field {
         key: "node.workers",
@@ -141,6 +148,13 @@ pub const FIELDS: &[Field] = &[
               \"0.0.0.0:443\"]`. A client that sends a list of protocols (ALPN) must include `http/1.1` in it.",
     },
     Field {
+        key: "listeners.serve_http",
+        kind: Kind::Choice(&["on", "off"]),
+        default: "off",
+        doc: "Whether `listeners.ws` and `listeners.wss` also serve ingests and messages over HTTP, so that clients \
+              need only one port. They never serve the console or the administration API.",
+    },
+    Field {
         key: "listeners.tls_cert",
         kind: Kind::Path,
         default: "",
@@ -154,6 +168,14 @@ pub const FIELDS: &[Field] = &[
         kind: Kind::Path,
         default: "",
         doc: "PEM file with the private key of `listeners.tls_cert`.",
+    },
+    Field {
+        key: "listeners.tls_dir",
+        kind: Kind::Path,
+        default: "",
+        doc: "A directory with further certificates, each as a pair of PEM files, `NAME.crt` and `NAME.key`. On all \
+              ports, a client gets the one that covers its server name (SNI). Pairs can be added, replaced and \
+              removed without a restart.",
     },
     Field {
         key: "listeners.tls_rsa_cert",
@@ -216,8 +238,8 @@ pub const FIELDS: &[Field] = &[
         key: "api.tls",
         kind: Kind::Choice(&["auto", "on", "off"]),
         default: "auto",
-        doc: "Whether `api.grpc` and `api.rest` use TLS, with a certificate that the cluster's CA signed. `auto`: each \
-              of them does, unless it listens on loopback.",
+        doc: "Whether `api.grpc` and `api.rest` use TLS, with your certificate for the caller's server name, or else \
+              one from the cluster's CA. `auto`: each of them does, unless it listens on loopback.",
     },
     Field {
         key: "api.names",
@@ -225,6 +247,14 @@ pub const FIELDS: &[Field] = &[
         default: "",
         doc: "Further host names of `api.grpc` and `api.rest`, such as that of a load balancer. A caller that uses one \
               gets a certificate for it from the cluster's CA. Give all nodes the same names.",
+    },
+    Field {
+        key: "api.prefer_certificate",
+        kind: Kind::Choice(&["cluster", "operator"]),
+        default: "cluster",
+        doc: "Which certificate `api.grpc` and `api.rest` serve at the node's own names: `localhost`, the host of \
+              `cluster.advertise`, and `api.names`. `cluster`: one from the cluster's CA. `operator`: yours, if it \
+              covers the name.",
     },
     Field {
         key: "api.http",

@@ -44,6 +44,8 @@ pub enum Kind {
     Domain,
     /// Up to [`MAX_LISTED`] such names, separated by commas; may be empty.
     Domains,
+    /// Like [`Kind::Domains`], but IP addresses are allowed too.
+    Hosts,
     /// A whole number within these limits.
     Integer {
         /// The smallest.
@@ -106,6 +108,10 @@ impl Field {
                 let is_name = |it: &str| is_domain(it) && it.parse::<IpAddr>().is_err();
                 text.is_empty() || listed(text).count() <= MAX_LISTED && listed(text).all(is_name)
             }
+            Kind::Hosts => {
+                let is_host = |it: &str| is_domain(it) || it.parse::<IpAddr>().is_ok();
+                text.is_empty() || listed(text).count() <= MAX_LISTED && listed(text).all(is_host)
+            }
             Kind::Integer { min, max, .. } => text.parse().is_ok_and(|n: u64| (min..=max).contains(&n)),
             Kind::Address => text.parse::<SocketAddr>().is_ok(),
             Kind::Listener => text == "off" || text.parse::<SocketAddr>().is_ok(),
@@ -150,7 +156,7 @@ impl Kind {
 
     /// Whether a settings file may give a list.
     pub fn is_list(&self) -> bool {
-        matches!(self, Kind::Listeners | Kind::Networks | Kind::Endpoints | Kind::Brokers | Kind::Domains)
+        matches!(self, Kind::Listeners | Kind::Networks | Kind::Endpoints | Kind::Brokers | Kind::Domains | Kind::Hosts)
     }
 
     /// What exactly is wrong with an address or with a host and port, if it is a known mistake in a single value.
@@ -193,6 +199,9 @@ impl Kind {
             Kind::Domains => {
                 format!("a list of up to {MAX_LISTED} host names in lower case (an array, or a comma-separated string)")
             }
+            Kind::Hosts => format!(
+                "a list of up to {MAX_LISTED} IP addresses or host names in lower case (an array, or a comma-separated string)"
+            ),
             Kind::Integer { min, max, unit } => format!("a number of {unit} from {min} to {max}"),
             Kind::Address => "an address such as 127.0.0.1:PORT or [::]:PORT".into(),
             Kind::Listener => "an address such as 0.0.0.0:PORT or [::]:PORT, or \"off\"".into(),

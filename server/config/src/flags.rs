@@ -34,7 +34,7 @@ impl Args for Flags {
                 Kind::Text => "TEXT",
                 Kind::Path => "PATH",
                 Kind::Domain => "DOMAIN",
-                Kind::Domains => "NAME,...",
+                Kind::Domains | Kind::Hosts => "NAME,...",
                 Kind::Integer { .. } => "NUMBER",
                 Kind::Address => "ADDRESS",
                 Kind::Listener => "ADDRESS|off",

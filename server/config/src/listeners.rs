@@ -24,6 +24,10 @@ pub struct ListenersConfig {
     pub tls: Option<TlsFiles>,
     /// The same for clients that know only RSA.
     pub tls_rsa: Option<TlsFiles>,
+    /// `listeners.tls_dir`.
+    pub tls_dir: Option<PathBuf>,
+    /// `listeners.serve_http`.
+    pub serves_http: bool,
     /// `listeners.proxy`: those of the addresses above where each connection begins with a PROXY header.
     pub proxy: Vec<SocketAddr>,
     /// `listeners.proxy_from`: the networks that may connect there.
@@ -33,7 +37,7 @@ pub struct ListenersConfig {
 }
 
 /// A certificate chain and its key, PEM.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TlsFiles {
     /// The chain, the server's own certificate first.
     pub cert: PathBuf,
@@ -57,9 +61,14 @@ impl ListenersConfig {
             wss: values.listeners("listeners.wss")?,
             tls: files("listeners.tls_cert", "listeners.tls_key")?,
             tls_rsa: files("listeners.tls_rsa_cert", "listeners.tls_rsa_key")?,
+            tls_dir: values.path("listeners.tls_dir"),
+            serves_http: values.text("listeners.serve_http") == "on",
             proxy: values.listeners("listeners.proxy")?,
             proxy_from: values.networks("listeners.proxy_from")?,
         };
+        if config.serves_http && config.ws.is_empty() && config.wss.is_empty() {
+            return Err(values.refuse("listeners.serve_http", "needs listeners.wss or listeners.ws".into()));
+        }
         config.check_proxy(values)?;
         config.read_default_brokers(values)?;
         Ok(config)

@@ -17,6 +17,8 @@ pub struct NodeConfig {
     pub data_dir: PathBuf,
     /// `node.domain`.
     pub domain: String,
+    /// `node.names`.
+    pub names: Vec<String>,
     /// `node.workers`, at least 1; a setting of 0 has become the number of cores.
     pub workers: usize,
     /// `node.region`.
@@ -34,6 +36,14 @@ impl NodeConfig {
             0 => std::thread::available_parallelism().map_or(1, usize::from),
             given => given as usize,
         };
+        let names = values.texts("node.names");
+        for (domain, owners) in [(values.text("node.domain"), "brokers"), ("rookery.internal", "nodes")] {
+            if let Some(name) = names.iter().find(|name| name.ends_with(&format!(".{domain}"))) {
+                return Err(
+                    values.refuse("node.names", format!("{name} is inside {domain}, which is reserved for {owners}"))
+                );
+            }
+        }
         Ok(Self {
             name: match values.text("node.name") {
                 "" => host_name(),
@@ -41,6 +51,7 @@ impl NodeConfig {
             },
             data_dir,
             domain: values.text("node.domain").to_owned(),
+            names,
             workers,
             region: values.text("node.region").to_owned(),
             zone: values.text("node.zone").to_owned(),

@@ -50,9 +50,12 @@ pub fn endpoint(state: &State, node: NodeId, broker: BrokerId, domain: &str) -> 
 }
 
 impl Hubs {
-    /// The name of the namespace, if `host` has the form of a broker's host name.
-    fn namespace_in(&self, host: &str) -> Option<String> {
+    /// The name of the namespace, if `host` is a custom domain or has the form of a broker's host name.
+    fn namespace_in(&self, state: &State, host: &str) -> Option<String> {
         let host = host_of(host).trim_end_matches('.').to_ascii_lowercase();
+        if let Some(broker) = state.broker_of_domain(&host) {
+            return Some(state.namespace(broker.namespace)?.name.to_string());
+        }
         Some(host.strip_suffix(&self.parts.domain)?.strip_suffix('.')?.split_once('.')?.1.to_owned())
     }
 
@@ -60,12 +63,12 @@ impl Hubs {
     pub(super) fn may_be_origin(&self, state: &State, broker: BrokerId, host: &str) -> bool {
         let own = state.broker(broker).map(|broker| broker.namespace);
         !host.is_empty()
-            && self.namespace_in(host).is_none_or(|name| state.find_namespace(&name).map(|it| it.id) == own)
+            && self.namespace_in(state, host).is_none_or(|name| state.find_namespace(&name).map(|it| it.id) == own)
     }
 
     /// The hubs that a request may mean. A host name of a broker limits them to its namespace.
     fn candidates(&self, state: &State, name: &str, host: &str) -> Result<Vec<Arc<Hub>>, Barred> {
-        let namespace = self.namespace_in(host).and_then(|name| state.find_namespace(&name));
+        let namespace = self.namespace_in(state, host).and_then(|name| state.find_namespace(&name));
         let is_meant = |hub: &&Arc<Hub>| {
             namespace.is_none_or(|meant| state.broker(hub.broker).is_some_and(|it| it.namespace == meant.id))
         };
@@ -119,7 +122,7 @@ impl Hubs {
     /// there must be no doubt.
     pub(super) fn anonymous(&self, name: &str, host: &str) -> Option<Pass> {
         let state = self.state();
-        if self.namespace_in(host).is_some_and(|name| state.find_namespace(&name).is_none()) {
+        if self.namespace_in(&state, host).is_some_and(|name| state.find_namespace(&name).is_none()) {
             return None;
         }
         let [hub] = <[_; 1]>::try_from(self.candidates(&state, name, host).ok()?).ok()?;

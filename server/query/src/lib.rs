@@ -6,6 +6,7 @@
 //! The queries of [`clients`] and [`status`] have protobuf messages of their own, which nodes of 0.2.0 expect.
 
 pub mod backlogs;
+pub mod certificates;
 pub mod clients;
 mod handlers;
 mod numbered;

@@ -8,8 +8,8 @@ use clap::{Args, Subcommand};
 use rookery_edge::auth::Lifetime;
 use rookery_proto::admin::brokers_client::BrokersClient;
 use rookery_proto::admin::{
-    CreateBrokerRequest, DeleteBrokerRequest, DescribeBrokerRequest, FreeBrokerNameRequest, ListBrokersRequest,
-    UpdateBrokerRequest,
+    BrokerDomainRequest, CreateBrokerRequest, DeleteBrokerRequest, DescribeBrokerRequest, FreeBrokerNameRequest,
+    ListBrokersRequest, UpdateBrokerRequest,
 };
 use serde_json::Value;
 
@@ -164,6 +164,20 @@ pub enum BrokerCommand {
         /// The former name.
         former_name: String,
     },
+    /// Give a broker a custom domain, which selects it as its own host name does. Needs a cluster admin.
+    AddDomain {
+        #[command(flatten)]
+        which: WhichBroker,
+        /// A host name outside `node.domain`, such as mqtt.example.org.
+        domain: String,
+    },
+    /// Remove a custom domain of a broker. Open connections stay. Needs a cluster admin.
+    RemoveDomain {
+        #[command(flatten)]
+        which: WhichBroker,
+        /// The custom domain.
+        domain: String,
+    },
     /// Configure external authentication: JWT (OIDC) or HTTP. Without options: show what is set.
     Login {
         #[command(flatten)]
@@ -285,6 +299,14 @@ pub fn run(api: &Api, command: BrokerCommand) -> Result<(), Failure> {
                 FreeBrokerNameRequest { namespace, broker: name, name: former_name, request_id: request_id() };
             call!(api, BrokersClient.free_name(message))?;
             output::done(api.output, &name_is_free(&message.name));
+        }
+        BrokerCommand::AddDomain { which: WhichBroker { name, namespace }, domain } => {
+            let message = BrokerDomainRequest { namespace, broker: name, domain, request_id: request_id() };
+            show(api.output, &call!(api, BrokersClient.add_domain(message))?);
+        }
+        BrokerCommand::RemoveDomain { which: WhichBroker { name, namespace }, domain } => {
+            let message = BrokerDomainRequest { namespace, broker: name, domain, request_id: request_id() };
+            show(api.output, &call!(api, BrokersClient.remove_domain(message))?);
         }
         BrokerCommand::Login { which, rules } => return logins::run(api, which, rules),
         BrokerCommand::Credentials(command) => return credentials::run(api, command),

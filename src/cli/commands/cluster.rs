@@ -1,6 +1,7 @@
 //! `rookery cluster`.
 
 mod backup;
+mod ca;
 mod drain;
 mod recover;
 mod remove;
@@ -171,6 +172,9 @@ pub enum ClusterCommand {
     },
     /// Re-encrypt the stored private keys with the newest master key in `cluster.sealing_key`, which every node must have.
     ChangeKey,
+    /// Show, export or rotate the cluster's CA.
+    #[command(subcommand)]
+    Ca(ca::CaCommand),
     /// List the nodes.
     Members,
     /// Show whether the cluster is healthy and what is wrong, with the leases of all nodes and the leaders of all Raft
@@ -231,6 +235,7 @@ pub fn run(options: &ApiOptions, command: ClusterCommand) -> Result<(), Failure>
             }
             Ok(())
         }
+        ClusterCommand::Ca(command) => ca::run(&Api::find(options)?, command),
         ClusterCommand::Members => {
             let reply = call!(Api::find(options)?, ClusterClient.members(MembersRequest::default()))?;
             let columns = ["id", "name", "state", "role", "leased", "leaving", "address", "region", "zone", "version"];

@@ -10,11 +10,16 @@ pub(super) const ADDED: &[(Release, &[(&str, &str)])] =
     &[(Release([0, 2, 0]), IN_0_2_0), (Release([0, 3, 0]), IN_0_3_0)];
 
 const IN_0_3_0: &[(&str, &str)] = &[
+    ("Broker", "domains"),
     ("BrokerLimits", "strict_receive_maximum username_replaces_client_id"),
+    ("CaChange", "Cancel Confirm Finish Revert Start Switch"),
+    ("CaChange::Confirm", "node step"),
+    ("CaChange::Start", "old_sealed_key pem sealed_key"),
     ("CeilingScope", "Account Namespace"),
     ("CleanSession", "Both Local Neither Remote"),
     ("ClusterSettings", "closes_on_transient"),
-    ("CommandBody", "ChangeCeilings RecordUsage"),
+    ("CommandBody", "Ca ChangeCeilings Domain RecordUsage"),
+    ("DomainChange", "Add Remove"),
     ("Entry", "Ceilings Usage"),
     ("Link", "former_filters further_rules options"),
     ("LinkChange", "Update"),

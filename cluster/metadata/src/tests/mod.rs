@@ -2,7 +2,9 @@
 
 mod access;
 mod backup;
+mod ca_rotation;
 mod ceilings;
+mod domains;
 mod handle;
 mod history;
 mod hubs;

@@ -5,7 +5,6 @@
 //! and could sign a new certificate for itself. But it would lock out nodes that were switched off for long, or whose
 //! clock is wrong.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -14,6 +13,7 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
 use super::names::{node_of, validity_of};
+use super::roots::SharedRoots;
 
 /// A time at which `certificate` is valid. The verifier gets it as the current time.
 pub(super) fn moment_of(certificate: &CertificateDer<'_>) -> Result<UnixTime, Error> {
@@ -30,7 +30,7 @@ pub(super) fn name_in(certificate: &CertificateDer<'_>) -> Result<ServerName<'st
 /// Verifies the certificates of nodes that this node calls.
 #[derive(Debug)]
 pub(super) struct Called {
-    pub(super) nodes: Arc<dyn ServerCertVerifier>,
+    pub(super) roots: SharedRoots,
     /// Whether any node of the cluster may answer.
     pub(super) any: bool,
 }
@@ -45,7 +45,13 @@ impl ServerCertVerifier for Called {
         _: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let own = if self.any { name_in(end_entity)? } else { name.to_owned() };
-        self.nodes.verify_server_cert(end_entity, intermediates, &own, ocsp_response, moment_of(end_entity)?)
+        self.roots.read().servers.verify_server_cert(
+            end_entity,
+            intermediates,
+            &own,
+            ocsp_response,
+            moment_of(end_entity)?,
+        )
     }
 
     fn verify_tls12_signature(
@@ -54,7 +60,7 @@ impl ServerCertVerifier for Called {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.nodes.verify_tls12_signature(message, cert, dss)
+        self.roots.read().servers.verify_tls12_signature(message, cert, dss)
     }
 
     fn verify_tls13_signature(
@@ -63,29 +69,30 @@ impl ServerCertVerifier for Called {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.nodes.verify_tls13_signature(message, cert, dss)
+        self.roots.read().servers.verify_tls13_signature(message, cert, dss)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.nodes.supported_verify_schemes()
+        self.roots.read().servers.supported_verify_schemes()
     }
 }
 
 /// Verifies the certificates of nodes that call this node.
 #[derive(Debug)]
-pub(super) struct Calling(pub(super) Arc<dyn ClientCertVerifier>);
+pub(super) struct Calling(pub(super) SharedRoots);
 
 impl ClientCertVerifier for Calling {
     fn offer_client_auth(&self) -> bool {
-        self.0.offer_client_auth()
+        self.0.read().clients.offer_client_auth()
     }
 
     fn client_auth_mandatory(&self) -> bool {
-        self.0.client_auth_mandatory()
+        self.0.read().clients.client_auth_mandatory()
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.0.root_hint_subjects()
+        // A node has only one certificate to choose from.
+        &[]
     }
 
     fn verify_client_cert(
@@ -94,7 +101,7 @@ impl ClientCertVerifier for Calling {
         intermediates: &[CertificateDer<'_>],
         _: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.0.verify_client_cert(end_entity, intermediates, moment_of(end_entity)?)
+        self.0.read().clients.verify_client_cert(end_entity, intermediates, moment_of(end_entity)?)
     }
 
     fn verify_tls12_signature(
@@ -103,7 +110,7 @@ impl ClientCertVerifier for Calling {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.0.verify_tls12_signature(message, cert, dss)
+        self.0.read().clients.verify_tls12_signature(message, cert, dss)
     }
 
     fn verify_tls13_signature(
@@ -112,10 +119,10 @@ impl ClientCertVerifier for Calling {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.0.verify_tls13_signature(message, cert, dss)
+        self.0.read().clients.verify_tls13_signature(message, cert, dss)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_verify_schemes()
+        self.0.read().clients.supported_verify_schemes()
     }
 }

@@ -24,7 +24,7 @@ const DAY: u64 = 24 * 3600;
 /// Certificates begin this much in the past, for nodes whose clocks are behind the signer's.
 const BACKDATE: Duration = Duration::from_secs(3600);
 /// Most hosts of one certificate. More are a mistake, and would enlarge every handshake.
-const MAX_HOSTS: usize = 32;
+const MAX_HOSTS: usize = 40;
 const LOCAL_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 /// A private key and a request to sign its public key. The private key does not leave the node.
@@ -68,7 +68,16 @@ pub struct ClusterCa {
 impl ClusterCa {
     /// Makes the authority of a new cluster.
     pub fn generate(cluster: ClusterId, now: UnixMillis, rng: &dyn Rng) -> Result<Self, PkiError> {
-        let mut params = params(&format!("Rookery cluster {cluster}"), now, CA_LIFETIME, rng);
+        Self::named(&format!("Rookery cluster {cluster}"), cluster, now, rng)
+    }
+
+    /// Makes the CA for the rotation that starts with `step`. Its name is unique, because clients find an issuer by name.
+    pub fn successor(cluster: ClusterId, step: u64, now: UnixMillis, rng: &dyn Rng) -> Result<Self, PkiError> {
+        Self::named(&format!("Rookery cluster {cluster} R{step}"), cluster, now, rng)
+    }
+
+    fn named(name: &str, cluster: ClusterId, now: UnixMillis, rng: &dyn Rng) -> Result<Self, PkiError> {
+        let mut params = params(name, now, CA_LIFETIME, rng);
         // It cannot sign further authorities.
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
@@ -183,10 +192,14 @@ pub(super) fn certificate(pem: &str) -> Result<CertificateDer<'static>, PkiError
     CertificateDer::from_pem_slice(pem.as_bytes()).map_err(|e| PkiError::unreadable("certificate", e))
 }
 
+/// Whether the cluster's CA signs certificates for `host`. The internal names of nodes are reserved.
+pub fn is_certifiable(host: &str) -> bool {
+    let is_internal = host.to_ascii_lowercase().trim_end_matches('.').ends_with(INTERNAL_DOMAIN);
+    !host.is_empty() && host.len() <= 253 && host.is_ascii() && !is_internal
+}
+
 fn checked_hosts(hosts: &[String]) -> Result<Vec<String>, PkiError> {
-    let internal = |host: &str| host.to_ascii_lowercase().trim_end_matches('.').ends_with(INTERNAL_DOMAIN);
-    let fits = |host: &&String| !host.is_empty() && host.len() <= 253 && host.is_ascii() && !internal(host);
-    match hosts.iter().find(|host| !fits(host)) {
+    match hosts.iter().find(|host| !is_certifiable(host)) {
         Some(host) => Err(PkiError::HostRefused(host.clone())),
         None if hosts.len() > MAX_HOSTS => Err(PkiError::HostRefused(format!("{} and further ones", hosts[MAX_HOSTS]))),
         None => Ok(hosts.to_vec()),

@@ -11,7 +11,9 @@ mod clients;
 mod lists;
 mod names;
 mod resolver;
+mod roots;
 mod secrets;
+mod server_certificate;
 mod tls;
 
 use std::fmt;
@@ -21,13 +23,16 @@ use rustls::crypto::CryptoProvider;
 use rustls::crypto::ring::default_provider;
 use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
 
-pub use ca::{ClusterCa, IssuedKey, KeyAndRequest, NODE_CERT_LIFETIME, SERVER_CERT_LIFETIME, request_key_hash};
+pub use ca::{
+    ClusterCa, IssuedKey, KeyAndRequest, NODE_CERT_LIFETIME, SERVER_CERT_LIFETIME, is_certifiable, request_key_hash,
+};
 pub use chains::{ClientCertificate, ClientTrust, Serial, subject_of, verify_client};
 pub use clients::{ClientCa, MAX_COMMON_NAME, NamedIn, NewClient, check_authorities, server_config_with_certificates};
 pub use lists::{Crl, read_crls};
-pub use names::{NodeName, Validity, node_of, public_key_hash, validity_of};
-pub use resolver::{DynamicResolver, KeyKind, NameVerdict, WithRsa};
+pub use names::{NodeName, Validity, node_of, public_key_hash, validities_in, validity_of};
+pub use resolver::{CurrentCa, DynamicResolver, KeyKind, NameVerdict, WithRsa};
 pub use secrets::ClusterSecrets;
+pub use server_certificate::ServerCertificate;
 pub use tls::{
     ALPN_DATA, ALPN_JOIN, ALPN_PEER, ALPN_RELAY, ALPN_SHARDS, NodeTls, join_client_config, server_config_for_clients,
 };
@@ -79,6 +84,15 @@ pub enum PkiError {
     /// The broker does not allow X.509 version 1.
     #[error("it has X.509 version 1, which needs `rookery broker certificates --version-1`")]
     Version1,
+    /// A server's certificate has a version that TLS does not allow.
+    #[error("the certificate has X.509 version {0}, but TLS needs version 3")]
+    OldVersion(u32),
+    /// The private key has an algorithm or a size that cannot be used.
+    #[error("the key is not supported: use RSA with 2048 to 4096 bits, ECDSA with P-256 or P-384, or Ed25519")]
+    UnsupportedKey,
+    /// A node's certificate is from a CA that the node does not trust.
+    #[error("the node's certificate is not from a CA in pki/ca.crt")]
+    UnknownIssuer,
     /// Making or signing a key failed.
     #[error("cannot sign: {0}")]
     Signing(#[from] rcgen::Error),

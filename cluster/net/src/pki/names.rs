@@ -4,6 +4,8 @@ use std::fmt;
 
 use rookery_base::clock::UnixMillis;
 use rookery_base::ids::{ClusterId, NodeId};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
 use super::{CaHash, PkiError};
@@ -67,6 +69,11 @@ pub fn validity_of(certificate: &[u8]) -> Result<Validity, PkiError> {
     Ok(Validity { from: millis(validity.not_before.timestamp()), until: millis(validity.not_after.timestamp()) })
 }
 
+/// The validity of each readable certificate in `pem`.
+pub fn validities_in(pem: &str) -> impl Iterator<Item = Validity> {
+    CertificateDer::pem_slice_iter(pem.as_bytes()).map_while(Result::ok).filter_map(|der| validity_of(&der).ok())
+}
+
 /// SHA-256 of the public key (SubjectPublicKeyInfo, DER) of `certificate` (DER). The metadata identifies a node's key
 /// by it.
 pub fn public_key_hash(certificate: &[u8]) -> Result<[u8; 32], PkiError> {
@@ -84,6 +91,6 @@ pub(super) fn dns_names(certificate: &[u8]) -> Result<Vec<String>, PkiError> {
         .collect())
 }
 
-fn parse(certificate: &[u8]) -> Result<X509Certificate<'_>, PkiError> {
+pub(super) fn parse(certificate: &[u8]) -> Result<X509Certificate<'_>, PkiError> {
     X509Certificate::from_der(certificate).map(|(_, parsed)| parsed).map_err(|e| PkiError::unreadable("certificate", e))
 }

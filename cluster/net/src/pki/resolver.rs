@@ -11,14 +11,12 @@ use rookery_base::clock::{SharedClock, UnixMillis};
 use rookery_base::rng::SharedRng;
 use rsa::pkcs8::EncodePrivateKey as _;
 use rustls::SignatureScheme;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 
-use super::names::{dns_names, validity_of};
+use super::names::validity_of;
 use super::tls::certified_key;
-use super::{ClusterCa, PkiError};
+use super::{ClusterCa, PkiError, ServerCertificate};
 
 /// Certificates that are cached. Each takes about 2 kB, and signing a new one costs one signature.
 const CACHE: usize = 1024;
@@ -26,7 +24,7 @@ const CACHE: usize = 1024;
 /// How to answer a client that asks for a host name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NameVerdict {
-    /// It belongs to a broker. Sign a certificate for it, if this node has the authority.
+    /// It belongs to a broker or to the cluster. Sign a certificate for it, if this node has the authority.
     Issue,
     /// It is outside the configured domain. Use the default certificate, as if the client had sent no name.
     Default,
@@ -81,17 +79,24 @@ type Judge = Box<dyn Fn(&str) -> NameVerdict + Send + Sync>;
 
 /// Chooses the certificate for each TLS handshake with a client.
 pub struct DynamicResolver {
-    files: RwLock<Vec<FromFile>>,
+    files: RwLock<Files>,
     signer: Option<Signer>,
     judge: Judge,
     default_names: Vec<String>,
 }
 
-/// A certificate from a file, with its names.
-type FromFile = (Vec<String>, Arc<CertifiedKey>);
+/// Returns the CA that signs now, if this node has its key.
+pub type CurrentCa = Arc<dyn Fn() -> Option<Arc<ClusterCa>> + Send + Sync>;
+
+/// The operator's certificates.
+#[derive(Default)]
+struct Files {
+    default: Option<Arc<CertifiedKey>>,
+    by_name: BTreeMap<String, Arc<CertifiedKey>>,
+}
 
 struct Signer {
-    ca: Arc<ClusterCa>,
+    ca: CurrentCa,
     kind: KeyKind,
     /// All names share one key, because the same process serves them anyway. It is made when a client first needs it.
     key: OnceLock<Result<KeyPair, rcgen::Error>>,
@@ -113,31 +118,21 @@ impl DynamicResolver {
         Self { files: RwLock::default(), signer: None, judge, default_names }
     }
 
-    /// Adds a certificate chain with its key, PEM. It is used for its own names, which may be wildcards. The first one
-    /// is also the default.
-    pub fn with_files(mut self, chain_pem: &str, key_pem: &str) -> Result<Self, PkiError> {
-        self.files.get_mut().push(from_file(chain_pem, key_pem)?);
-        Ok(self)
-    }
-
-    /// Replaces all certificates from files by this one. Open connections keep the old ones.
-    ///
-    /// # Errors
-    /// The files are malformed, do not belong together, or have expired by `now`. Then the old certificates stay in
-    /// use.
-    pub fn replace_files(&self, chain_pem: &str, key_pem: &str, now: UnixMillis) -> Result<(), PkiError> {
-        let replacement = from_file(chain_pem, key_pem)?;
-        let until = replacement.1.cert.first().map(|leaf| validity_of(leaf)).transpose()?.map(|v| v.until);
-        if until.is_some_and(|until| until < now) {
-            return Err(PkiError::Expired);
+    /// Replaces the operator's certificates. Each serves its own names, and `default` also serves unknown ones. If several
+    /// have the same name, the one that expires last is used. Open connections are not affected.
+    pub fn set_files(&self, default: Option<&ServerCertificate>, others: &[&ServerCertificate]) {
+        let mut all: Vec<_> = others.iter().copied().chain(default).collect();
+        all.sort_by_key(|it| it.validity.until);
+        let mut by_name = BTreeMap::new();
+        for certificate in all {
+            by_name.extend(certificate.names.iter().map(|name| (name.clone(), certificate.key.clone())));
         }
-        *self.files.write() = vec![replacement];
-        Ok(())
+        *self.files.write() = Files { default: default.map(|it| it.key.clone()), by_name };
     }
 
     /// Signs certificates on demand with `ca`, for names that the files do not cover.
     #[must_use]
-    pub fn with_signer(self, ca: Arc<ClusterCa>, kind: KeyKind, clock: SharedClock, rng: SharedRng) -> Self {
+    pub fn with_signer(self, ca: CurrentCa, kind: KeyKind, clock: SharedClock, rng: SharedRng) -> Self {
         Self { signer: Some(Signer { ca, kind, key: OnceLock::new(), clock, rng, cache: Mutex::default() }), ..self }
     }
 
@@ -148,49 +143,52 @@ impl DynamicResolver {
         if verdict == NameVerdict::Refuse {
             return None;
         }
+        match name {
+            Some(name) if verdict == NameVerdict::Issue => self.file_for(&name).or_else(|| self.sign(&[name])),
+            Some(name) => self.file_for(&name),
+            None => None,
+        }
+        .or_else(|| self.default_file())
+        .or_else(|| self.sign(&self.default_names))
+    }
+
+    /// The operator's certificate for `host` (lower case). An exact name takes precedence over a wildcard, which stands for
+    /// one label (RFC 6125, 6.4.3).
+    pub fn file_for(&self, host: &str) -> Option<Arc<CertifiedKey>> {
         let files = self.files.read();
-        if let Some((_, found)) = name.as_deref().and_then(|n| files.iter().find(|(names, _)| covers(names, n))) {
-            return Some(found.clone());
-        }
-        match (name, verdict) {
-            (Some(name), NameVerdict::Issue) if self.signer.is_some() => self.sign(&[name]),
-            _ => files.first().map(|(_, key)| key.clone()).or_else(|| self.sign(&self.default_names)),
-        }
+        files.by_name.get(host).or_else(|| files.by_name.get(&format!("*.{}", host.split_once('.')?.1))).cloned()
     }
 
-    /// Whether a certificate from a file has an RSA key.
-    pub fn has_rsa_file(&self) -> bool {
-        self.files.read().iter().any(|(_, it)| it.key.algorithm() == rustls::SignatureAlgorithm::RSA)
+    /// The operator's certificate for clients that send no host name.
+    fn default_file(&self) -> Option<Arc<CertifiedKey>> {
+        self.files.read().default.clone()
     }
 
-    fn sign(&self, names: &[String]) -> Option<Arc<CertifiedKey>> {
-        let signed = self.signer.as_ref()?.certificate(names);
-        signed
+    /// A certificate for `names` from the cluster's CA.
+    pub fn sign(&self, names: &[String]) -> Option<Arc<CertifiedKey>> {
+        let signer = self.signer.as_ref()?;
+        let ca = (signer.ca)()?;
+        signer
+            .certificate(&ca, names)
             .inspect_err(|error| tracing::warn!(%error, ?names, "cannot make a certificate for a client's connection"))
             .ok()
     }
 }
 
-fn from_file(chain_pem: &str, key_pem: &str) -> Result<FromFile, PkiError> {
-    let chain: Vec<CertificateDer<'static>> = CertificateDer::pem_slice_iter(chain_pem.as_bytes())
-        .collect::<Result<_, _>>()
-        .map_err(|e| PkiError::unreadable("certificate", e))?;
-    let leaf = chain.first().ok_or_else(|| PkiError::unreadable("certificate", "the file has none"))?;
-    let names = dns_names(leaf)?.iter().map(|name| name.to_ascii_lowercase()).collect();
-    Ok((names, certified_key(chain, key_pem)?))
-}
-
 impl Signer {
-    fn certificate(&self, names: &[String]) -> Result<Arc<CertifiedKey>, PkiError> {
-        let (now, first) = (self.clock.wall(), names.first().cloned().unwrap_or_default());
-        if let Some(cached) = self.cache.lock().get(&first, now) {
+    fn certificate(&self, ca: &ClusterCa, names: &[String]) -> Result<Arc<CertifiedKey>, PkiError> {
+        let now = self.clock.wall();
+        let cache_key = names.join(",");
+        if let Some(cached) = self.cache.lock().get(&cache_key, now)
+            && cached.cert.last() == Some(ca.der())
+        {
             return Ok(cached);
         }
         let key = self.key.get_or_init(|| self.kind.generate()).as_ref().map_err(Clone::clone)?;
-        let leaf = self.ca.sign_server_key(names, key, now, self.rng.as_ref())?;
+        let leaf = ca.sign_server_key(names, key, now, self.rng.as_ref())?;
         let until = validity_of(leaf.der())?.until;
-        let made = certified_key(vec![leaf.der().clone(), self.ca.der().clone()], &key.serialize_pem())?;
-        self.cache.lock().put(first, made.clone(), until);
+        let made = certified_key(vec![leaf.der().clone(), ca.der().clone()], &key.serialize_pem())?;
+        self.cache.lock().put(cache_key, made.clone(), until);
         Ok(made)
     }
 }
@@ -213,12 +211,6 @@ impl Cache {
     }
 }
 
-/// Whether one of `names` equals `host`, or is a wildcard for its first label (RFC 6125, 6.4.3).
-fn covers(names: &[String], host: &str) -> bool {
-    let parent = host.split_once('.').map(|(_, parent)| parent);
-    names.iter().any(|name| name == host || name.strip_prefix("*.").is_some_and(|rest| Some(rest) == parent))
-}
-
 impl ResolvesServerCert for DynamicResolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         self.certificate_for(hello.server_name())
@@ -227,6 +219,6 @@ impl ResolvesServerCert for DynamicResolver {
 
 impl fmt::Debug for DynamicResolver {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("DynamicResolver").field("files", &self.files.read().len()).finish_non_exhaustive()
+        f.debug_struct("DynamicResolver").finish_non_exhaustive()
     }
 }

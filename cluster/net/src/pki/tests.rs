@@ -97,7 +97,7 @@ fn the_resolver_signs_brokers_names_and_refuses_unknown_ones() {
     };
     let ca = Arc::new(ca(CLUSTER));
     let resolver = DynamicResolver::new(Box::new(judge), vec!["localhost".to_owned()]).with_signer(
-        ca,
+        Arc::new(move || Some(ca.clone())),
         KeyKind::Ecdsa,
         Arc::new(At(now().0)),
         Arc::new(SystemRng),
@@ -112,33 +112,25 @@ fn the_resolver_signs_brokers_names_and_refuses_unknown_ones() {
 }
 
 #[test]
-fn a_certificate_file_goes_before_signing() {
+fn the_most_specific_and_newest_file_goes_before_signing() {
     let ca = Arc::new(ca(CLUSTER));
-    let file = ca.issue_server_cert(&["*.ns.mq.example".to_owned()], now(), &SystemRng).unwrap();
-    let resolver = DynamicResolver::new(Box::new(|_| NameVerdict::Issue), Vec::new())
-        .with_signer(ca, KeyKind::Ecdsa, clock(), Arc::new(SystemRng))
-        .with_files(&file.chain_pem, &file.key_pem)
-        .unwrap();
-    let names = |host| names::dns_names(&resolver.certificate_for(Some(host)).unwrap().cert[0]).unwrap();
-    assert_eq!(names("x.ns.mq.example"), ["*.ns.mq.example"]);
-    assert_eq!(names("x.other.mq.example"), ["x.other.mq.example"]);
-}
-
-#[test]
-fn a_replaced_certificate_file_is_used_and_a_bad_one_is_not() {
-    let ca = Arc::new(ca(CLUSTER));
-    let issue = |name: &str, at: UnixMillis| ca.issue_server_cert(&[name.to_owned()], at, &SystemRng).unwrap();
-    let (first, second, foreign) = (issue("a.example", now()), issue("b.example", now()), issue("b.example", now()));
-    let old = issue("c.example", UnixMillis(0));
-    let resolver = DynamicResolver::new(Box::new(|_| NameVerdict::Default), Vec::new())
-        .with_files(&first.chain_pem, &first.key_pem)
-        .unwrap();
-    let names = || names::dns_names(&resolver.certificate_for(None).unwrap().cert[0]).unwrap();
-    let replace = |chain: &str, key: &str| resolver.replace_files(chain, key, now());
-    assert!(matches!(replace("no certificate", &second.key_pem), Err(PkiError::Unreadable { .. })));
-    assert!(matches!(replace(&second.chain_pem, &foreign.key_pem), Err(PkiError::KeyMismatch)));
-    assert!(matches!(replace(&old.chain_pem, &old.key_pem), Err(PkiError::Expired)));
-    assert_eq!(names(), ["a.example"]);
-    replace(&second.chain_pem, &second.key_pem).unwrap();
-    assert_eq!(names(), ["b.example"]);
+    let file = |name: &str, at| {
+        let issued = ca.issue_server_cert(&[name.to_owned()], at, &SystemRng).unwrap();
+        ServerCertificate::from_pem(&issued.chain_pem, &issued.key_pem).unwrap()
+    };
+    let wildcard = file("*.ns.mq.example", now());
+    let exact = file("A.ns.mq.example", now());
+    let expired = file("a.ns.mq.example", UnixMillis(0));
+    let resolver = DynamicResolver::new(Box::new(|_| NameVerdict::Issue), Vec::new()).with_signer(
+        Arc::new(move || Some(ca.clone())),
+        KeyKind::Ecdsa,
+        clock(),
+        Arc::new(SystemRng),
+    );
+    resolver.set_files(Some(&wildcard), &[&exact, &expired]);
+    let served = |host| resolver.certificate_for(host).unwrap().cert.clone();
+    assert_eq!(served(None), wildcard.key.cert);
+    assert_eq!(served(Some("x.ns.mq.example")), wildcard.key.cert);
+    assert_eq!(served(Some("a.NS.mq.example")), exact.key.cert);
+    assert_eq!(names::dns_names(&served(Some("x.y.ns.mq.example"))[0]).unwrap(), ["x.y.ns.mq.example"]);
 }

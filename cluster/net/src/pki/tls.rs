@@ -14,7 +14,7 @@ use rustls::crypto::CryptoProvider;
 use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert, WebPkiClientVerifier};
+use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::time_provider::TimeProvider;
 use rustls::version::{TLS12, TLS13};
@@ -24,7 +24,8 @@ use rustls::{
 
 use super::ageless::{Called, Calling, moment_of, name_in};
 use super::ca::certificate;
-use super::names::{NodeName, node_of, validity_of};
+use super::names::{NodeName, Validity, node_of, validity_of};
+use super::roots::{Roots, SharedRoots};
 use super::{CaHash, PkiError, crypto_provider};
 
 /// The protocol between nodes: HTTP/2 with this version of the messages. A node offers all versions that it knows. TLS
@@ -44,7 +45,7 @@ pub const ALPN_JOIN: &[u8] = b"rookery-join/1";
 /// time.
 pub struct NodeTls {
     name: NodeName,
-    ca: CertificateDer<'static>,
+    roots: SharedRoots,
     current: Arc<Current>,
     client: Arc<ClientConfig>,
     data_client: Arc<ClientConfig>,
@@ -55,7 +56,7 @@ pub struct NodeTls {
 }
 
 impl NodeTls {
-    /// Reads the authority's certificate, the node's certificate and its private key from PEM.
+    /// Reads the trusted CAs, the node's certificate and its private key from PEM.
     ///
     /// # Errors
     /// A text is malformed, they do not belong together, or the certificate is for another node or cluster.
@@ -68,11 +69,10 @@ impl NodeTls {
         clock: SharedClock,
     ) -> Result<Self, PkiError> {
         let name = NodeName { node, cluster };
-        let ca = certificate(ca_pem)?;
-        let current = Arc::new(Current(RwLock::new(certified(name, &ca, cert_pem, key_pem)?)));
-        let mut roots = RootCertStore::empty();
-        roots.add(ca.clone())?;
-        let (roots, time) = (Arc::new(roots), Arc::new(Time(clock)));
+        let roots = Roots::from_pem(ca_pem)?;
+        let current = Arc::new(Current(RwLock::new(certified(name, &roots, cert_pem, key_pem)?)));
+        let roots = Arc::new(RwLock::new(roots));
+        let time = Arc::new(Time(clock));
         let config = |provider, any| client_config(provider, roots.clone(), current.clone(), time.clone(), any);
         let (client, any_client) = (config(crypto_provider(), false)?, config(crypto_provider(), true)?);
         let mut data_client = config(data_provider(), false)?;
@@ -84,21 +84,35 @@ impl NodeTls {
         let server = Arc::new(server_config(roots.clone(), current.clone(), time.clone())?);
         let [client, data_client, shards_client, relay_client, any_client] =
             [client, data_client, shards_client, relay_client, any_client].map(Arc::new);
-        Ok(Self { name, ca, current, client, data_client, shards_client, relay_client, any_client, server })
+        Ok(Self { name, roots, current, client, data_client, shards_client, relay_client, any_client, server })
     }
 
     /// Replaces the certificate. Open connections keep the old one.
     pub fn replace(&self, cert_pem: &str, key_pem: &str) -> Result<(), PkiError> {
-        let renewed = certified(self.name, &self.ca, cert_pem, key_pem)?;
+        let renewed = certified(self.name, &self.roots.read(), cert_pem, key_pem)?;
         *self.current.0.write() = renewed;
         Ok(())
     }
 
+    /// Replaces the trusted CAs. Open connections stay.
+    ///
+    /// # Errors
+    /// `bundle` is malformed, or lacks the issuer of this node's certificate.
+    pub fn trust(&self, bundle: &str) -> Result<(), PkiError> {
+        let roots = Roots::from_pem(bundle)?;
+        roots.issuer_of(self.current.0.read().end_entity_cert()?)?;
+        *self.roots.write() = roots;
+        Ok(())
+    }
+
+    /// The validity of the node's certificate.
+    pub fn validity(&self) -> Option<Validity> {
+        validity_of(self.current.0.read().cert.first()?).ok()
+    }
+
     /// Whether the certificate should be renewed.
     pub fn renewal_due(&self, now: UnixMillis) -> bool {
-        let current = self.current.0.read().clone();
-        // An unreadable certificate is never used, so this cannot fail.
-        current.cert.first().is_some_and(|c| validity_of(c).is_ok_and(|v| v.renewal_due(now)))
+        self.validity().is_some_and(|validity| validity.renewal_due(now))
     }
 
     /// Whether the certificate is valid for all `hosts`. Entries that are neither names nor IP addresses are ignored.
@@ -156,9 +170,14 @@ impl NodeTls {
         ServerName::try_from(name).map_err(|e| PkiError::unreadable("server name", e))
     }
 
-    /// The hash of the authority's certificate.
+    /// The hash of the CA that has issued the node's certificate.
     pub fn ca_hash(&self) -> CaHash {
-        CaHash::of(&self.ca)
+        CaHash::of(&self.current.0.read().cert[1])
+    }
+
+    /// The hashes of all trusted CAs.
+    pub fn trusted_hashes(&self) -> Vec<CaHash> {
+        self.roots.read().certificates.iter().map(|ca| CaHash::of(ca)).collect()
     }
 }
 
@@ -168,13 +187,13 @@ impl fmt::Debug for NodeTls {
     }
 }
 
-/// For a node without a certificate. Accepts any node whose authority has the hash `pin`.
-pub fn join_client_config(pin: CaHash, clock: SharedClock) -> Result<Arc<ClientConfig>, PkiError> {
+/// For a node without a certificate. Accepts any node whose authority has one of the hashes `pins`.
+pub fn join_client_config(pins: &[CaHash], clock: SharedClock) -> Result<Arc<ClientConfig>, PkiError> {
     let provider = Arc::new(crypto_provider());
     let mut config = ClientConfig::builder_with_details(provider.clone(), Arc::new(Time(clock)))
         .with_protocol_versions(&[&TLS13])?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Pinned { pin, provider }))
+        .with_custom_certificate_verifier(Arc::new(Pinned { pins: pins.to_vec(), provider }))
         .with_no_client_auth();
     config.alpn_protocols = vec![ALPN_JOIN.to_vec()];
     config.resumption = Resumption::disabled();
@@ -204,19 +223,16 @@ fn data_provider() -> CryptoProvider {
 
 fn client_config(
     provider: CryptoProvider,
-    roots: Arc<RootCertStore>,
+    roots: SharedRoots,
     own: Arc<Current>,
     time: Arc<Time>,
     any: bool,
 ) -> Result<ClientConfig, PkiError> {
     let provider = Arc::new(provider);
-    let nodes = WebPkiServerVerifier::builder_with_provider(roots, provider.clone())
-        .build()
-        .map_err(|e| PkiError::unreadable("authority", e))?;
     let mut config = ClientConfig::builder_with_details(provider, time)
         .with_protocol_versions(&[&TLS13])?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Called { nodes, any }))
+        .with_custom_certificate_verifier(Arc::new(Called { roots, any }))
         .with_client_cert_resolver(own);
     config.alpn_protocols = vec![ALPN_PEER.to_vec()];
     // Every connection verifies the peer's certificate again. There are few connections, and they last long.
@@ -224,15 +240,11 @@ fn client_config(
     Ok(config)
 }
 
-fn server_config(roots: Arc<RootCertStore>, own: Arc<Current>, time: Arc<Time>) -> Result<ServerConfig, PkiError> {
+fn server_config(roots: SharedRoots, own: Arc<Current>, time: Arc<Time>) -> Result<ServerConfig, PkiError> {
     let provider = Arc::new(crypto_provider());
-    let clients = WebPkiClientVerifier::builder_with_provider(roots, provider.clone())
-        .allow_unauthenticated()
-        .build()
-        .map_err(|e| PkiError::unreadable("authority", e))?;
     let mut config = ServerConfig::builder_with_details(provider, time)
         .with_protocol_versions(&[&TLS13])?
-        .with_client_cert_verifier(Arc::new(Calling(clients)))
+        .with_client_cert_verifier(Arc::new(Calling(roots)))
         .with_cert_resolver(own);
     // Of those that a caller offers, the first one here is chosen.
     config.alpn_protocols = [ALPN_SHARDS, ALPN_PEER, ALPN_DATA, ALPN_RELAY, ALPN_JOIN].map(<[u8]>::to_vec).into();
@@ -240,12 +252,7 @@ fn server_config(roots: Arc<RootCertStore>, own: Arc<Current>, time: Arc<Time>) 
     Ok(config)
 }
 
-fn certified(
-    name: NodeName,
-    ca: &CertificateDer<'static>,
-    cert_pem: &str,
-    key_pem: &str,
-) -> Result<Arc<CertifiedKey>, PkiError> {
+fn certified(name: NodeName, roots: &Roots, cert_pem: &str, key_pem: &str) -> Result<Arc<CertifiedKey>, PkiError> {
     let leaf = certificate(cert_pem)?;
     match node_of(&leaf)? {
         Some(found) if found == name => {}
@@ -255,13 +262,17 @@ fn certified(
         }
     }
     // The authority's certificate is sent, too, for joining nodes that know only its hash.
-    certified_key(vec![leaf, ca.clone()], key_pem)
+    let ca = roots.issuer_of(&leaf)?;
+    certified_key(vec![leaf, ca], key_pem)
 }
 
 pub(super) fn certified_key(chain: Vec<CertificateDer<'static>>, key_pem: &str) -> Result<Arc<CertifiedKey>, PkiError> {
     let key = PrivateKeyDer::from_pem_slice(key_pem.as_bytes()).map_err(|e| PkiError::unreadable("private key", e))?;
-    let pair = CertifiedKey::new(chain, any_supported_type(&key)?);
-    pair.keys_match().map_err(|_| PkiError::KeyMismatch)?;
+    let pair = CertifiedKey::new(chain, any_supported_type(&key).map_err(|_| PkiError::UnsupportedKey)?);
+    pair.keys_match().map_err(|error| match error {
+        rustls::Error::InconsistentKeys(_) => PkiError::KeyMismatch,
+        other => PkiError::unreadable("certificate", other),
+    })?;
     Ok(Arc::new(pair))
 }
 
@@ -303,7 +314,7 @@ impl ResolvesClientCert for Current {
 /// compare the certificate's name with the address, but checks that it is a node's.
 #[derive(Debug)]
 struct Pinned {
-    pin: CaHash,
+    pins: Vec<CaHash>,
     provider: Arc<CryptoProvider>,
 }
 
@@ -316,7 +327,8 @@ impl ServerCertVerifier for Pinned {
         ocsp_response: &[u8],
         _: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        let ca = intermediates.iter().find(|c| CaHash::of(c) == self.pin).ok_or(CertificateError::UnknownIssuer)?;
+        let ca =
+            intermediates.iter().find(|c| self.pins.contains(&CaHash::of(c))).ok_or(CertificateError::UnknownIssuer)?;
         let name = name_in(end_entity)?;
         let mut roots = RootCertStore::empty();
         roots.add(ca.clone().into_owned())?;

@@ -28,6 +28,11 @@ pub struct Crowding {
 }
 
 impl Crowding {
+    /// A connection was closed because too many were waiting for room.
+    pub(super) fn count_closed(&self) {
+        self.closed.fetch_add(1, Ordering::Relaxed);
+    }
+
     /// Connections that were closed for new ones, and requests that were refused.
     pub fn counted(&self) -> [(&'static str, u64); 2] {
         [("closed", &self.closed), ("refused", &self.refused)].map(|(label, n)| (label, n.load(Ordering::Relaxed)))
@@ -115,7 +120,7 @@ impl Connections {
         if table.entries.len() >= self.most {
             let number = table.least_needed(now, self.protected)?;
             table.remove(number)?.close.notify_one();
-            self.crowding.closed.fetch_add(1, Ordering::Relaxed);
+            self.crowding.count_closed();
         }
         table.sequence += 1;
         let (number, close) = (table.sequence, Arc::new(Notify::new()));

@@ -45,7 +45,7 @@ pub use health::shards_named;
 pub use page::{Listed, Page};
 pub use ports::{BackupAsked, BackupFailure, BackupPart, ClusterView, Everywhere, Readiness};
 pub use rights::Access;
-pub use serve::{Port, Protocol, serve, serve_monitoring};
+pub use serve::{Port, Protocol, serve, serve_monitoring, serve_visits};
 pub use service::{BrokerEndpoint, Service, Tools};
 pub use time::{from_rfc3339, rfc3339};
 pub use writer::Writer;

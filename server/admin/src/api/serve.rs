@@ -3,6 +3,7 @@
 
 mod connection;
 mod memory;
+mod visits;
 
 use std::future::Future;
 use std::net::IpAddr;
@@ -29,6 +30,7 @@ use tokio_rustls::TlsAcceptor;
 
 use self::connection::Site;
 use self::memory::{Metered, Usage};
+pub use self::visits::serve_visits;
 use super::connections::{Connections, Crowding};
 use super::{Service, grpc, rest};
 
@@ -170,8 +172,13 @@ async fn run(site: Site, port: Port, budgets: Arc<Budgets>, shutdown: impl Futur
         () = shutdown => {}
     }
     drop(acceptor);
+    close_all(&stop, tasks, site.bounds.grace).await;
+}
+
+/// Gives the requests in progress `grace` to finish, and then closes their connections.
+async fn close_all(stop: &watch::Sender<bool>, mut tasks: JoinSet<()>, grace: Duration) {
     stop.send_replace(true);
-    let _ = tokio::time::timeout(site.bounds.grace, async { while tasks.join_next().await.is_some() {} }).await;
+    let _ = tokio::time::timeout(grace, async { while tasks.join_next().await.is_some() {} }).await;
     tasks.shutdown().await;
 }
 

@@ -83,6 +83,8 @@ fn one_of_each() -> Vec<Case> {
         Viewer "" brokers::actions::describe, a::DescribeBrokerRequest { namespace, broker };
         User "delete broker" brokers::actions::delete, a::DeleteBrokerRequest { namespace, broker };
         User "free broker name" brokers::actions::free_name, a::FreeBrokerNameRequest { namespace, broker, name };
+        Admin "add domain" brokers::actions::domains::add_domain, a::BrokerDomainRequest { namespace, broker, domain };
+        Admin "remove domain" brokers::actions::domains::remove_domain, a::BrokerDomainRequest { namespace, broker, domain };
         User "issue credentials" credentials::actions::issue, a::IssueRequest { namespace, broker };
         User "issue passwords" credentials::actions::issue, a::IssueRequest { namespace, broker, r#type: "PASSWORD".into() };
         User "revoke credentials" credentials::actions::revoke, a::RevokeRequest { namespace, broker, jtis: x() };
@@ -94,6 +96,8 @@ fn one_of_each() -> Vec<Case> {
         Viewer "" keys::actions::public_keys, a::PublicKeysRequest { namespace, broker };
         User "rotate keys" keys::actions::rotate, a::RotateKeysRequest { namespace, broker };
         User "remove key" keys::actions::remove, a::RemoveKeyRequest { namespace, broker, kid };
+        Viewer "" keys::actions::ca::describe_ca, a::DescribeCaRequest {};
+        Admin "rotate CA" keys::actions::ca::rotate_ca, a::RotateCaRequest { step: "cancel".into() };
         Admin "change key of stored keys" keys::actions::sealing::change_sealing_key, a::ChangeSealingKeyRequest {};
         Admin "create token" tokens::actions::create, a::CreateTokenRequest { name, account: nobody() };
         Admin "" tokens::actions::list, a::ListTokensRequest {};

@@ -47,6 +47,8 @@ pub(super) struct Listener {
     pub handshakes: Arc<Tally>,
     pub workers: Arc<dyn Workers>,
     pub visits: Option<Visits>,
+    /// What the paths for `visits` begin with.
+    pub http_paths: Vec<&'static str>,
     pub budgets: Arc<Budgets>,
     pub stats: Arc<Mutex<ListenerStats>>,
 }
@@ -144,7 +146,16 @@ impl Listener {
     }
 
     fn caller(&self, from: SocketAddr) -> Caller {
-        Caller { from, names: Names { default: self.default_broker.clone(), ..Names::default() }, certified: None }
+        Caller {
+            from,
+            names: Names {
+                default: self.default_broker.clone(),
+                own: None,
+                proxied: None,
+                workers: self.workers.clone(),
+            },
+            certified: None,
+        }
     }
 
     fn admit(&self, socket: TcpStream, from: SocketAddr) -> Result<Accepted, Lost> {
@@ -182,7 +193,7 @@ impl Listener {
             Ok((Shaken::Mqtt(arrived), worker)) => {
                 self.hand_over(arrived, &caller, worker, (deadline - self.bounds.deadline).elapsed());
             }
-            Ok((Shaken::Hub(visit), _)) => {
+            Ok((Shaken::Http(visit), _)) => {
                 self.stats.lock().handed_over += 1;
                 if let Some(visits) = &self.visits {
                     visits(visit, caller.from);
@@ -203,10 +214,7 @@ impl Listener {
             accepted = self.count_source(accepted)?;
         }
         let Accepted { socket, worker, _handshake, .. } = accepted;
-        Ok((
-            shake(self.transport, socket, self.tls.as_deref(), self.visits.is_some(), &mut caller.names).await?,
-            worker,
-        ))
+        Ok((shake(self.transport, socket, self.tls.as_deref(), &self.http_paths, &mut caller.names).await?, worker))
     }
 
     fn hand_over(&self, arrived: Arrived, caller: &Caller, worker: usize, spent: Duration) {

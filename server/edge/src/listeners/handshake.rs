@@ -33,21 +33,21 @@ impl Arrived {
 /// A connection whose handshakes are done.
 pub(super) enum Shaken {
     Mqtt(Arrived),
-    Hub(Visit),
+    Http(Visit),
 }
 
-/// Performs the handshakes that `transport` requires. With `hubs`, a request for a hub is left to them. Adds
+/// Performs the handshakes that `transport` requires. A request for one of `http_paths` becomes a [`Visit`]. Adds
 /// the client's host name to `names`.
 pub(super) async fn shake(
     transport: Transport,
     mut socket: Movable,
     tls: Option<&ClientTls>,
-    hubs: bool,
+    http_paths: &[&str],
     names: &mut Names,
 ) -> Result<Shaken, Lost> {
     let charge = socket.charge().ok_or(Failure::Gone)?.clone();
     let visit = |stream, read| {
-        Visit::new(stream, read, charge.clone()).map(Shaken::Hub).map_err(|_| Lost::Failed(Failure::Gone))
+        Visit::new(stream, read, charge.clone()).map(Shaken::Http).map_err(|_| Lost::Failed(Failure::Gone))
     };
     Ok(Shaken::Mqtt(match transport {
         Transport::Tcp | Transport::Http => Arrived::tcp(socket),
@@ -57,9 +57,9 @@ pub(super) async fn shake(
             Arrived { incoming: Incoming::Tls(Box::new(stream)), resumed }
         }
         Transport::Ws => {
-            let (stream, server_name) = match request(&mut socket, None, hubs).await? {
+            let (stream, server_name) = match request(&mut socket, None, http_paths).await? {
                 Request::Mqtt(answer) => accept(socket, answer, &charge).await?,
-                Request::Hub(read) => return visit(Stream::Plain(socket), read),
+                Request::Http(read) => return visit(Stream::Plain(socket), read),
             };
             names.own = server_name;
             Arrived { incoming: Incoming::Ws(Box::new(stream)), resumed: false }
@@ -67,9 +67,9 @@ pub(super) async fn shake(
         Transport::Wss => {
             let mut stream = secure(transport, socket, tls, names).await?;
             let resumed = resumed(&stream);
-            let (stream, server_name) = match request(&mut stream, names.own.clone(), hubs).await? {
+            let (stream, server_name) = match request(&mut stream, names.own.clone(), http_paths).await? {
                 Request::Mqtt(answer) => accept(stream, answer, &charge).await?,
-                Request::Hub(read) => return visit(Stream::Secure(Box::new(stream)), read),
+                Request::Http(read) => return visit(Stream::Secure(Box::new(stream)), read),
             };
             names.own = server_name;
             Arrived { incoming: Incoming::Wss(Box::new(stream)), resumed }

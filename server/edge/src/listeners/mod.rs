@@ -98,6 +98,10 @@ pub trait Workers: Send + Sync + 'static {
     fn post(&self, worker: usize, mail: Vec<Mail>);
     /// Takes note of a connection that none of them gets.
     fn refused(&self, _refusal: crate::refusals::Refusal) {}
+    /// Whether a broker has the custom domain `name`, which is in lower case.
+    fn is_custom_domain(&self, _name: &str) -> bool {
+        false
+    }
 }
 
 impl Workers for Vec<Arc<Mailbox>> {
@@ -153,8 +157,8 @@ impl Listeners {
         Self::start_with(config, bounds, tls, Arc::new(mailboxes), None, &Budgets::unlimited(), threads)
     }
 
-    /// As [`Listeners::start`]. Connections that ask for a path of hubs go to `visits`. All connections take their
-    /// memory from `budgets`.
+    /// As [`Listeners::start`]. Connections that ask for a path of hubs or of `listeners.serve_http` go to `visits`.
+    /// All connections take their memory from `budgets`.
     ///
     /// # Errors
     /// The same.
@@ -171,6 +175,11 @@ impl Listeners {
         let handshakes = Tally::new(bounds.handshakes_per_address);
         let proxies: Arc<[Network]> = config.proxy_from.clone().into();
         let mut stats = Counters::default();
+        let http_paths = match visits {
+            Some(_) if config.serves_http => [upgrade::HUB_PATHS, upgrade::HTTP_PATHS].concat(),
+            Some(_) => upgrade::HUB_PATHS.to_vec(),
+            None => Vec::new(),
+        };
         let _entered = threads.enter();
         let mut listeners = Vec::new();
         for (transport, address) in wanted(config) {
@@ -185,6 +194,7 @@ impl Listeners {
                 handshakes: handshakes.clone(),
                 workers: workers.clone(),
                 visits: visits.clone(),
+                http_paths: http_paths.clone(),
                 budgets: budgets.clone(),
                 stats: stats.0.entry(transport).or_default().clone(),
             });

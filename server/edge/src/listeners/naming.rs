@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use super::Workers;
+
 /// The names that are known of a connection so far, in lower case.
-#[derive(Clone, Debug, Default)]
 pub(super) struct Names {
     /// From the client's TLS handshake or its Host header.
     pub own: Option<Arc<str>>,
@@ -11,6 +12,8 @@ pub(super) struct Names {
     pub proxied: Option<Arc<str>>,
     /// That of the listener's default broker: `BROKER.NAMESPACE.DOMAIN`.
     pub default: Option<Arc<str>>,
+    /// They know the custom domains.
+    pub workers: Arc<dyn Workers>,
 }
 
 impl Names {
@@ -18,11 +21,12 @@ impl Names {
         self.proxied.as_ref().or(self.own.as_ref())
     }
 
-    /// Whether the default broker applies: the client has asked for no name inside the domain.
+    /// Whether the default broker applies: the client has asked for no name inside the domain, and for no custom domain.
     pub fn is_default(&self) -> bool {
         let Some(domain) = self.default.as_deref().and_then(|name| name.splitn(3, '.').last()) else { return false };
         let inside = self.asked().and_then(|name| name.trim_end_matches('.').strip_suffix(domain));
         !inside.is_some_and(|labels| labels.ends_with('.'))
+            && !self.asked().is_some_and(|name| self.workers.is_custom_domain(name))
     }
 
     pub fn chosen(&self) -> Option<Arc<str>> {
@@ -45,8 +49,12 @@ mod tests {
             (Some("e.f.mq.example"), None, "e.f.mq.example"),
             (Some("10.0.0.5"), Some("c.d.mq.example"), "c.d.mq.example"),
         ] {
-            let names =
-                Names { own: own.map(Arc::from), proxied: proxied.map(Arc::from), default: Some(default.into()) };
+            let names = Names {
+                own: own.map(Arc::from),
+                proxied: proxied.map(Arc::from),
+                default: Some(default.into()),
+                workers: Arc::new(Vec::new()),
+            };
             assert_eq!((names.chosen(), names.is_default()), (Some(chosen.into()), chosen == default));
         }
     }

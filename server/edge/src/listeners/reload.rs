@@ -1,246 +1,199 @@
 //! Watches the certificate files while the node runs.
 
-use std::io::{self, Read};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use rookery_base::text::tidy_pem;
-use rookery_config::TlsFiles;
-use tokio::sync::Notify;
-use tokio::time::timeout;
+use rookery_base::clock::UnixMillis;
+use rookery_config::{ListenersConfig, TlsFiles};
+use rookery_net::pki::ServerCertificate;
 
-use super::pem::binary;
+use super::pem::{self, Setting};
 
 /// Time between two checks for changes.
 pub const LOOK_EVERY: Duration = Duration::from_secs(2);
-/// Largest file, bytes; a chain of three certificates has about 6 KB.
-const MAX_FILE_BYTES: u64 = 1 << 20;
 
-/// A certificate chain, the server's own certificate first, and its private key: PEM.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Pem {
-    /// The chain.
-    pub cert: String,
-    /// The key.
-    pub key: String,
-}
+/// The state of a certificate's file and of its key's. It shows changes without reading them.
+type Stamp = [Option<FileStamp>; 2];
 
-/// What tells that the files have changed, without reading them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Stamp(pub [FileStamp; 2]);
-
-/// The state of one file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct FileStamp {
-    /// Nanoseconds since 1970.
-    pub modified: i128,
-    /// Bytes.
-    pub length: u64,
+struct FileStamp {
+    modified: (i64, i64),
+    length: u64,
     /// It changes when the file is replaced by another one.
-    pub inode: u64,
-    /// When the file's metadata, such as its permissions, changed; nanoseconds since 1970.
-    pub changed: i128,
+    inode: u64,
+    /// When the file's metadata, such as its permissions, changed.
+    changed: (i64, i64),
 }
 
-/// The source of the certificate and the key. Its functions may block.
-pub trait CertSource: Send + Sync + 'static {
-    /// The state of the files.
-    fn stamp(&self) -> io::Result<Stamp>;
-    /// The content of the files.
-    fn read(&self) -> io::Result<Pem>;
+fn stamp(files: &TlsFiles) -> Stamp {
+    [&files.cert, &files.key].map(|path| {
+        // Follows a symbolic link: containers replace secrets by changing the link.
+        let found = fs::metadata(path).ok()?;
+        Some(FileStamp {
+            modified: (found.mtime(), found.mtime_nsec()),
+            length: found.len(),
+            inode: found.ino(),
+            changed: (found.ctime(), found.ctime_nsec()),
+        })
+    })
 }
 
-impl CertSource for TlsFiles {
-    fn stamp(&self) -> io::Result<Stamp> {
-        Ok(Stamp([stamp(&self.cert)?, stamp(&self.key)?]))
-    }
-
-    fn read(&self) -> io::Result<Pem> {
-        Ok(Pem { cert: read(&self.cert)?, key: read(&self.key)? })
-    }
-}
-
-fn stamp(path: &Path) -> io::Result<FileStamp> {
-    use std::os::unix::fs::MetadataExt;
-    // Follows a symbolic link: containers replace secrets by changing the link.
-    let found = std::fs::metadata(path).map_err(|error| named(path, &error))?;
-    let at = |seconds: i64, nanos: i64| i128::from(seconds) * 1_000_000_000 + i128::from(nanos);
-    let (modified, changed) = (at(found.mtime(), found.mtime_nsec()), at(found.ctime(), found.ctime_nsec()));
-    Ok(FileStamp { modified, length: found.len(), inode: found.ino(), changed })
-}
-
-fn read(path: &PathBuf) -> io::Result<String> {
-    let mut text = String::new();
-    let file = std::fs::File::open(path).map_err(|error| named(path, &error))?;
-    let count = file.take(MAX_FILE_BYTES + 1).read_to_string(&mut text).map_err(|error| match error.kind() {
-        io::ErrorKind::InvalidData => io::Error::new(error.kind(), binary(path)),
-        _ => named(path, &error),
-    })?;
-    if count as u64 > MAX_FILE_BYTES {
-        return Err(named(path, &io::Error::new(io::ErrorKind::FileTooLarge, "too large for a certificate or key")));
-    }
-    Ok(tidy_pem(&text))
-}
-
-fn named(path: &Path, error: &io::Error) -> io::Error {
-    io::Error::new(error.kind(), format!("{}: {error}", path.display()))
-}
-
-/// Decides when to read the files again. Does no I/O. A stamp is `None` if the files could not be checked.
-#[derive(Debug)]
+/// Decides when to read a pair of files again.
+#[derive(Default)]
 struct Watch {
     /// The state of the files when they were last read, whether or not they were valid.
     tried: Option<Stamp>,
     /// The state of the files at the last check.
     seen: Option<Stamp>,
-    /// The files were invalid when they were last read. The reason may have passed.
-    refused: bool,
 }
 
 impl Watch {
     /// Whether to read the files now. Changed files are read once two checks in a row find the same state, because two
     /// files are not replaced at the same moment. If the operator `asked`, they are read at once.
-    fn look(&mut self, stamp: Option<Stamp>, asked: bool) -> bool {
-        let settled = asked || stamp == self.seen;
-        self.seen = stamp;
-        let due = settled && (stamp != self.tried || asked && self.refused);
-        if due {
-            self.tried = stamp;
-        }
-        due
+    fn look(&mut self, stamp: Stamp, asked: bool) -> bool {
+        let is_settled = self.seen.replace(stamp) == Some(stamp);
+        (is_settled || asked) && self.tried.replace(stamp) != Some(stamp)
     }
 }
 
-/// How often changed files were loaded, and how often they were refused.
-#[derive(Debug, Default)]
-pub struct ReloadStats {
-    /// Loaded.
-    pub taken: AtomicU64,
-    /// Refused because they were invalid.
-    pub refused: AtomicU64,
-}
-
-/// Watches certificate files.
-pub struct Reload {
-    source: Arc<dyn CertSource>,
+#[derive(Default)]
+struct Pair {
     watch: Watch,
-    stats: Arc<ReloadStats>,
+    in_use: Option<ServerCertificate>,
+    /// Why the files were refused when they were last read.
+    problem: Option<String>,
 }
 
-impl Reload {
-    /// Reads the files for the first time.
+impl Pair {
+    /// An expired certificate replaces no other. As the first one it is used, because some devices check no dates.
+    fn take(&mut self, files: &TlsFiles, read: Result<ServerCertificate, String>, now: UnixMillis) {
+        self.problem = match read {
+            Ok(new) if new.validity.until < now && self.in_use.is_some() => Some(pem::expired(files)),
+            Ok(new) => {
+                self.in_use = Some(new);
+                None
+            }
+            Err(problem) => Some(problem),
+        };
+    }
+}
+
+/// What a check has found.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Change {
+    /// The certificate in this file is in use.
+    Taken(PathBuf),
+    /// This file and its key have left the directory.
+    Removed(PathBuf),
+    /// Files are invalid for this reason. Their old certificate stays in use.
+    Refused(String),
+}
+
+/// The operator's certificate files. Reading them blocks.
+pub struct CertificateFiles {
+    directory: Option<PathBuf>,
+    directory_problem: Option<String>,
+    pairs: BTreeMap<(Setting, TlsFiles), Pair>,
+}
+
+impl CertificateFiles {
+    /// Reads the files for the first time. `None` if no setting names any.
     ///
     /// # Errors
-    /// They cannot be read.
-    pub fn begin(source: Arc<dyn CertSource>) -> io::Result<(Self, Pem)> {
-        // The state comes first, so a change while the files are read is noticed.
-        let stamp = source.stamp()?;
-        let pem = source.read()?;
-        let watch = Watch { tried: Some(stamp), seen: Some(stamp), refused: false };
-        Ok((Self { source, watch, stats: Arc::default() }, pem))
-    }
-
-    /// Counts of changed files.
-    pub fn stats(&self) -> Arc<ReloadStats> {
-        self.stats.clone()
-    }
-
-    /// Shares its counts with other files.
-    #[must_use]
-    pub fn counting_in(self, stats: Arc<ReloadStats>) -> Self {
-        Self { stats, ..self }
-    }
-
-    /// Passes the files to `take` whenever they change. Checks every `look_every`, and at once when `asked` is
-    /// notified. If `take` refuses them, that is logged once and counted. The next change, or the next `asked`, tries
-    /// again.
-    pub async fn run<E: std::fmt::Display>(
-        mut self,
-        look_every: Duration,
-        asked: Arc<Notify>,
-        take: impl Fn(&Pem) -> Result<(), E>,
-    ) {
-        loop {
-            let asked = timeout(look_every, asked.notified()).await.is_ok();
-            let source = self.source.clone();
-            let Ok(stamp) = blocking(move || Ok(source.stamp().ok())).await else { continue };
-            if !self.watch.look(stamp, asked) {
-                continue;
-            }
-            let source = self.source.clone();
-            let taken = match blocking(move || source.read()).await {
-                Ok(pem) => take(&pem).map_err(|error| error.to_string()),
-                Err(error) => Err(error.to_string()),
-            };
-            self.watch.refused = taken.is_err();
-            match taken {
-                Ok(()) => {
-                    self.stats.taken.fetch_add(1, Ordering::Relaxed);
-                    tracing::info!("the changed certificate is in use");
-                }
-                Err(error) => {
-                    self.stats.refused.fetch_add(1, Ordering::Relaxed);
-                    tracing::error!(
-                        error,
-                        "the changed certificate files are invalid; the old certificate stays in use"
-                    );
-                }
-            }
+    /// A file or directory that a setting names is unusable. A bad pair inside the directory is only one of the
+    /// [`problems`](Self::problems), because one tenant's certificate must not keep a node from starting.
+    pub fn load(config: &ListenersConfig, now: UnixMillis) -> Result<Option<Self>, String> {
+        let pairs: BTreeMap<_, _> = named_pairs(config).map(|pair| (pair, Pair::default())).collect();
+        if pairs.is_empty() && config.tls_dir.is_none() {
+            return Ok(None);
+        }
+        let mut files = Self { directory: config.tls_dir.clone(), directory_problem: None, pairs };
+        files.refresh(true, now);
+        let mut named = files.pairs.iter().filter(|((setting, _), _)| *setting != Setting::Directory);
+        match named.find_map(|(_, pair)| pair.problem.clone()).or_else(|| files.directory_problem.clone()) {
+            Some(problem) => Err(problem),
+            None => Ok(Some(files)),
         }
     }
+
+    /// Reads the files that have changed. If the operator `asked`, refused ones are tried again too.
+    pub fn refresh(&mut self, asked: bool, now: UnixMillis) -> Vec<Change> {
+        let mut changes = Vec::new();
+        let listed = self.directory.as_deref().map(pairs_in).transpose();
+        let problem = listed.as_ref().err().cloned();
+        if problem != self.directory_problem {
+            changes.extend(problem.clone().map(Change::Refused));
+            self.directory_problem = problem;
+        }
+        let listed = listed.ok().flatten();
+        for files in listed.iter().flatten() {
+            self.pairs.entry((Setting::Directory, files.clone())).or_default();
+        }
+        self.pairs.retain(|(setting, files), pair| {
+            let is_gone = match (setting, &listed) {
+                (Setting::Directory, None) => return true,
+                (Setting::Directory, Some(listed)) => !listed.contains(files),
+                _ => false,
+            };
+            // The stamp comes first, so a change while the files are read is noticed.
+            let is_due = pair.watch.look(stamp(files), asked);
+            if is_gone && (is_due || pair.problem.is_some()) {
+                changes.push(Change::Removed(files.cert.clone()));
+                return false;
+            }
+            if is_due || asked && pair.problem.is_some() {
+                pair.take(files, pem::load(*setting, files), now);
+                changes.push(pair.problem.clone().map_or_else(|| Change::Taken(files.cert.clone()), Change::Refused));
+            }
+            true
+        });
+        changes
+    }
+
+    /// The certificates to serve, each with its file.
+    pub fn in_use(&self) -> impl Iterator<Item = (Setting, &Path, &ServerCertificate)> {
+        self.pairs.iter().filter_map(|((setting, files), pair)| Some((*setting, &*files.cert, pair.in_use.as_ref()?)))
+    }
+
+    /// Why files are not in use.
+    pub fn problems(&self) -> impl Iterator<Item = &String> {
+        self.directory_problem.iter().chain(self.pairs.values().filter_map(|pair| pair.problem.as_ref()))
+    }
 }
 
-/// Runs `call` on another thread, because the disk may be slow and the control plane must not wait for it (R18).
-async fn blocking<T: Send + 'static>(call: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
-    tokio::task::spawn_blocking(call).await.map_err(io::Error::other)?
+/// Everything that is wrong with the certificate files at `now`.
+pub fn mistakes(config: &ListenersConfig, now: UnixMillis) -> Vec<String> {
+    let mut pairs: Vec<_> = named_pairs(config).collect();
+    let mut found = Vec::new();
+    match config.tls_dir.as_deref().map(pairs_in) {
+        Some(Ok(listed)) => pairs.extend(listed.into_iter().map(|files| (Setting::Directory, files))),
+        Some(Err(problem)) => found.push(problem),
+        None => {}
+    }
+    found.extend(pairs.iter().filter_map(|(setting, files)| pem::check(*setting, files, now).err()));
+    found
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+fn named_pairs(config: &ListenersConfig) -> impl Iterator<Item = (Setting, TlsFiles)> {
+    let both = [(Setting::Default, &config.tls), (Setting::Rsa, &config.tls_rsa)];
+    both.into_iter().filter_map(|(setting, files)| Some((setting, files.clone()?)))
+}
 
-    fn stamp(modified: i128) -> Option<Stamp> {
-        Some(Stamp([FileStamp { modified, length: 1, inode: 1, changed: 1 }; 2]))
+/// The pairs of which `directory` has at least one file.
+fn pairs_in(directory: &Path) -> Result<BTreeSet<TlsFiles>, String> {
+    let unreadable = |error| format!("{}: {error} (listeners.tls_dir)", directory.display());
+    let mut pairs = BTreeSet::new();
+    for entry in fs::read_dir(directory).map_err(unreadable)? {
+        let path = entry.map_err(unreadable)?.path();
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        // cert-manager and lego store the issuer's certificate beside a pair.
+        let is_issuer = name == "ca.crt" || name.ends_with(".issuer.crt");
+        if (name.ends_with(".crt") || name.ends_with(".key")) && !is_issuer && !name.starts_with('.') {
+            pairs.insert(TlsFiles { cert: path.with_extension("crt"), key: path.with_extension("key") });
+        }
     }
-
-    #[test]
-    fn changed_files_are_read_once_and_when_both_are_there() {
-        let mut watch = Watch { tried: stamp(1), seen: stamp(1), refused: false };
-        assert!(!watch.look(stamp(1), false));
-        assert!(!watch.look(stamp(2), false), "one of the files may still be missing");
-        assert!(!watch.look(stamp(3), false));
-        assert!(watch.look(stamp(3), false));
-        assert!(!watch.look(stamp(3), false), "invalid files are refused only once");
-        assert!(watch.look(stamp(4), true), "the operator asked for a reload");
-        assert!(!watch.look(stamp(4), true));
-        assert!(!watch.look(None, false));
-        assert!(watch.look(None, false), "gone");
-        assert!(!watch.look(None, false));
-        assert!(!watch.look(stamp(4), false));
-        assert!(watch.look(stamp(4), false), "back again");
-    }
-
-    #[test]
-    fn each_of_the_files_has_a_part_in_the_stamp() {
-        let folder = std::env::temp_dir().join(format!("rookery-reload-{}", std::process::id()));
-        std::fs::create_dir_all(&folder).unwrap();
-        let files = TlsFiles { cert: folder.join("cert.pem"), key: folder.join("key.pem") };
-        assert!(files.stamp().unwrap_err().to_string().contains("cert.pem"));
-        std::fs::write(&files.cert, "cert").unwrap();
-        std::fs::write(&files.key, "key").unwrap();
-        let first = files.stamp().unwrap();
-        assert_eq!(files.stamp().unwrap(), first);
-        assert!(files.read().unwrap() == Pem { cert: "cert".into(), key: "key".into() });
-        std::fs::write(&files.key, "longer").unwrap();
-        let second = files.stamp().unwrap();
-        assert!(second.0[0] == first.0[0] && second.0[1] != first.0[1]);
-        std::fs::write(folder.join("new"), "cert").unwrap();
-        std::fs::rename(folder.join("new"), &files.cert).unwrap();
-        assert!(files.stamp().unwrap().0[0].inode != second.0[0].inode);
-        std::fs::write(&files.cert, vec![b'x'; MAX_FILE_BYTES as usize + 1]).unwrap();
-        assert!(files.read().is_err_and(|error| error.to_string().contains("too large")));
-        std::fs::remove_dir_all(&folder).unwrap();
-    }
+    Ok(pairs)
 }

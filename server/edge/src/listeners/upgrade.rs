@@ -17,7 +17,9 @@ pub const MAX_REQUEST_BYTES: usize = 16 << 10;
 /// The paths of the WebSocket. `/` is for clients that cannot set a path.
 const PATHS: [&str; 2] = ["/", "/mqtt"];
 /// What the paths of hubs begin with. Hubs also tell the clients of Socket.IO that it is not supported.
-const HUB_PATHS: [&[u8]; 3] = [b"/client", b"/api/", b"/socket.io"];
+pub(super) const HUB_PATHS: &[&str] = &["/client", "/api/", "/socket.io"];
+/// What the paths of ingests and of messages over HTTP begin with.
+pub const HTTP_PATHS: &[&str] = &["/ingest", "/v1/", "/publish", "/subscribe", "/request"];
 /// Longest HTTP method that hubs know, with the space behind it.
 const METHOD_BYTES: usize = "OPTIONS ".len();
 /// The subprotocol (MQTT-6.0.0-3), and its name in clients of MQTT 3.1.
@@ -74,10 +76,9 @@ impl Upgrade {
         }
     }
 
-    /// Whether what was read shows that the request is for a hub.
-    pub fn is_for_hub(&self) -> bool {
-        let space = self.read.iter().take(METHOD_BYTES).position(|byte| *byte == b' ');
-        space.is_some_and(|at| HUB_PATHS.iter().any(|path| self.read[at + 1..].starts_with(path)))
+    /// Whether what was read shows that the request's path begins with one of `paths`.
+    pub fn is_for(&self, paths: &[&str]) -> bool {
+        has_path(&self.read, paths)
     }
 
     /// The bytes that were read.
@@ -110,6 +111,12 @@ impl Upgrade {
             (None, None) => Ok(None),
         }
     }
+}
+
+/// Whether the path of the request in `read` begins with one of `paths`.
+pub(super) fn has_path(read: &[u8], paths: &[&str]) -> bool {
+    let space = read.iter().take(METHOD_BYTES).position(|byte| *byte == b' ');
+    space.is_some_and(|at| paths.iter().any(|path| read[at + 1..].starts_with(path.as_bytes())))
 }
 
 /// A refusal as an HTTP response.

@@ -1,4 +1,4 @@
-//! A connection at a WebSocket listener whose first request is for a hub. Hubs speak HTTP themselves.
+//! A connection at a WebSocket listener whose first request is for a hub, an ingest, or messages over HTTP.
 
 use std::io;
 use std::net::SocketAddr;
@@ -12,6 +12,8 @@ use rookery_broker::budgets::Charge;
 use rookery_broker::tls::TlsStream;
 use rookery_broker::transport::Movable;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use super::upgrade::{HUB_PATHS, has_path};
 
 /// The kernel ends the connection after the client has been unreachable for about so long. Only MQTT has a keep-alive.
 const UNREACHABLE: Duration = Duration::from_secs(90);
@@ -39,6 +41,11 @@ impl Visit {
         // Some containers have no such option, which is no reason to refuse the connection.
         let _ = visit.socket().probe(UNREACHABLE);
         visit.socket().park().map(|()| visit)
+    }
+
+    /// Whether the first request is for a hub. Call it before reading.
+    pub fn is_for_hub(&self) -> bool {
+        has_path(&self.read, HUB_PATHS)
     }
 
     /// Registers the socket with the current runtime.

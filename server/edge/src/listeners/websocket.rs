@@ -29,9 +29,9 @@ pub async fn websocket<S>(mut stream: S, sni: Option<Arc<str>>) -> Result<(WebSo
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    match request(&mut stream, sni, false).await? {
+    match request(&mut stream, sni, &[]).await? {
         Request::Mqtt(answer) => accept(stream, answer, &Budgets::unlimited().unauthenticated(0)).await,
-        Request::Hub(_) => Err(Failure::Path),
+        Request::Http(_) => Err(Failure::Path),
     }
 }
 
@@ -39,8 +39,8 @@ where
 pub(super) enum Request {
     /// Anything that the listener answers itself.
     Mqtt(Answer),
-    /// A path of hubs, with the bytes that were read.
-    Hub(Vec<u8>),
+    /// A path of another HTTP server, with the bytes that were read.
+    Http(Vec<u8>),
 }
 
 /// Sends the answer to a request, and returns as [`websocket`] does.
@@ -68,11 +68,11 @@ where
     }
 }
 
-/// Reads the request. With `hubs`, only until it is clear that it is for a hub.
+/// Reads the request. Stops as soon as its path begins with one of `http_paths`.
 pub(super) async fn request<S: AsyncRead + Unpin>(
     stream: &mut S,
     sni: Option<Arc<str>>,
-    hubs: bool,
+    http_paths: &[&str],
 ) -> Result<Request, Failure> {
     let mut upgrade = Upgrade::new(sni);
     let mut buffer = [0; REQUEST_READ_BYTES];
@@ -83,8 +83,8 @@ pub(super) async fn request<S: AsyncRead + Unpin>(
             return Err(Failure::Gone);
         }
         let answer = upgrade.feed(&buffer[..count]);
-        if hubs && upgrade.is_for_hub() {
-            return Ok(Request::Hub(upgrade.into_read()));
+        if upgrade.is_for(http_paths) {
+            return Ok(Request::Http(upgrade.into_read()));
         }
         if let Some(answer) = answer {
             return Ok(Request::Mqtt(answer));

@@ -7,9 +7,7 @@ use rookery_base::clock::SharedClock;
 use rookery_base::consensus::{BoxFuture, ProposeError};
 use rookery_base::ids::NodeId;
 use rookery_base::rng::SharedRng;
-use rookery_cluster::join::{
-    AskForCertificate, JoinAuthority, JoinError, JoinRefusal, JoinReply, JoinRequest, NodeFiles, Standing,
-};
+use rookery_cluster::join::{JoinAuthority, JoinRefusal, JoinReply, JoinRequest, NodeFiles, Standing};
 use rookery_cluster::leases::driver::Lease as Leased;
 use rookery_edge::auth::{CA_KEY_PURPOSE, Sealer};
 use rookery_metadata::{
@@ -103,6 +101,8 @@ impl JoinAuthority for Authority {
                     }
                 },
             };
+            // The CA may have changed since the first read. From now on, a rotation waits for the new node.
+            let state = self.metadata.read().await.map_err(unavailable)?;
             let certificate_pem = self.sign(&state, &request.request_pem, node, &request.hosts)?;
             tracing::info!(%node, name = request.name, from = %request.from, "a node joined");
             let live = state.nodes().filter(|n| n.lease == Lease::Live && n.id != self.files.node);
@@ -113,7 +113,7 @@ impl JoinAuthority for Authority {
                 node,
                 cluster: self.files.cluster,
                 certificate_pem,
-                ca_pem: self.files.ca_pem.clone(),
+                ca_pem: state.cluster().map(|cluster| cluster.ca_bundle()).unwrap_or_default(),
                 secrets: self.files.secrets.clone(),
                 peers,
             })
@@ -133,19 +133,4 @@ impl JoinAuthority for Authority {
             None => Standing::Unknown,
         }
     }
-}
-
-/// How this node renews its own certificate: it signs the certificate itself as soon as it knows the authority's key.
-/// It does not ask another node, because nodes of the first release would refuse its certificate if that has expired.
-pub fn renewal(authority: Arc<Authority>, own: NodeId, hosts: Vec<String>) -> AskForCertificate {
-    Arc::new(move |request_pem| {
-        let (authority, hosts) = (authority.clone(), hosts.clone());
-        Box::pin(async move {
-            let mut views = authority.metadata.watch();
-            let known = views.wait_for(|view| view.cluster().is_some()).await.map(|view| view.clone());
-            let view = known.map_err(|gone| JoinError::Unavailable(gone.to_string()))?;
-            let signed = authority.sign(&view, &request_pem, own, &hosts);
-            signed.map_err(|refusal| JoinError::Refused(refusal.to_string()))
-        })
-    })
 }

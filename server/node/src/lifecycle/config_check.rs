@@ -7,7 +7,7 @@ use std::{fs, io};
 use rookery_base::clock::UnixMillis;
 use rookery_cluster::join::NodeFiles;
 use rookery_config::{Config, Unavailable};
-use rookery_edge::listeners::pem;
+use rookery_edge::listeners::reload;
 use rookery_edge::outbound;
 use rustix::fs::Access;
 
@@ -19,9 +19,7 @@ const DEPTH: u32 = 4;
 /// The mistakes, one line each. Changes nothing; opens each port for a moment and looks up host names.
 pub fn mistakes(config: &Config, now: UnixMillis) -> Vec<String> {
     let mut found: Vec<String> = config.log.mistake().into_iter().collect();
-    found.extend(
-        config.listeners.tls.iter().chain(&config.listeners.tls_rsa).filter_map(|files| pem::check(files, now).err()),
-    );
+    found.extend(reload::mistakes(&config.listeners, now));
     found.extend(unusable(&config.node.data_dir).map(|why| format!("node.data_dir: {why}")));
     found.extend(sealing_key::mistake(config));
     found.extend(outbound::authorities(&config.outbound).err());

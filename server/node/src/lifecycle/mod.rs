@@ -8,6 +8,7 @@ pub mod config_check;
 mod error;
 pub mod founding;
 mod incarnations;
+pub mod own_certificate;
 pub mod owner;
 pub mod recover;
 pub(crate) mod removal;

@@ -14,7 +14,7 @@ use rookery_cluster::leases::driver::Lease;
 use rookery_ingest::log;
 use rookery_metadata::Metadata;
 use rookery_net::SharedNet;
-use rookery_net::pki::CaHash;
+use rookery_net::pki::NodeTls;
 
 use super::NodeError;
 
@@ -31,7 +31,7 @@ pub struct Removal {
     pub data: PathBuf,
     /// The address of this process's peer port, as it registers it.
     pub address: String,
-    pub ca: CaHash,
+    pub tls: Arc<NodeTls>,
     pub net: SharedNet,
     pub clock: SharedClock,
     pub lease: Lease,
@@ -82,7 +82,8 @@ impl Removal {
                 if self.lease.may_serve() {
                     break;
                 }
-                let asked = join::standing(&*self.net, self.clock.clone(), &at, self.ca, self.files.node_name());
+                let pins = self.tls.trusted_hashes();
+                let asked = join::standing(&*self.net, self.clock.clone(), &at, &pins, self.files.node_name());
                 match asked.await {
                     Ok(Standing::Removed) => return self.removed(),
                     Ok(Standing::Member { incarnation, live: true, address }) if address != self.address => {

@@ -21,7 +21,7 @@ use rookery_base::ids::{GroupId, IncarnationNumber};
 use rookery_cluster::join::{self, NodeFiles, Standing};
 use rookery_metadata::Metadata;
 use rookery_net::SharedNet;
-use rookery_net::pki::CaHash;
+use rookery_net::pki::NodeTls;
 use rookery_raft::Groups;
 use rookery_storage::retained::store::Store;
 use tokio::time::sleep;
@@ -46,7 +46,7 @@ pub struct Folder {
     files: Arc<NodeFiles>,
     data: PathBuf,
     net: SharedNet,
-    ca: CaHash,
+    tls: Arc<NodeTls>,
     clock: SharedClock,
     groups: Groups,
     metadata: Metadata,
@@ -64,7 +64,7 @@ impl Folder {
     pub fn open(
         data: &Path,
         files: &Arc<NodeFiles>,
-        (net, ca): (SharedNet, CaHash),
+        (net, tls): (SharedNet, Arc<NodeTls>),
         clock: &SharedClock,
         groups: &Groups,
         metadata: &Metadata,
@@ -75,7 +75,7 @@ impl Folder {
             files: files.clone(),
             data: data.to_path_buf(),
             net,
-            ca,
+            tls,
             clock: clock.clone(),
             groups: groups.clone(),
             metadata: metadata.clone(),
@@ -153,7 +153,8 @@ impl Folder {
     /// The newest incarnation of this node that the node at this address knows.
     async fn ask(&self, at: &str) -> IncarnationNumber {
         loop {
-            match join::standing(&*self.net, self.clock.clone(), at, self.ca, self.files.node_name()).await {
+            let pins = self.tls.trusted_hashes();
+            match join::standing(&*self.net, self.clock.clone(), at, &pins, self.files.node_name()).await {
                 Ok(Standing::Member { incarnation, .. }) => return incarnation,
                 Ok(Standing::Removed | Standing::Unknown) => return IncarnationNumber(0),
                 Err(_) => sleep(ASK_AGAIN).await,

@@ -13,7 +13,6 @@ use rookery_base::ids::NodeId;
 use rookery_broker::core::{DropReason, Dropped};
 use rookery_broker::{Accountant, WorkerStats};
 use rookery_cluster::forward::Forward;
-use rookery_edge::listeners::reload::ReloadStats;
 use rookery_edge::listeners::{Counters, ListenerStats};
 use rookery_metadata::State;
 use rookery_net::TlsPeerChannels;
@@ -72,13 +71,11 @@ impl ServingStats {
 /// Counters of the ports for clients.
 pub struct PortStats {
     pub listeners: Counters,
-    pub reloads: Option<Arc<ReloadStats>>,
 }
 
 impl PortStats {
     pub fn metrics(&self, page: &mut Page) {
         listeners(&self.listeners, page);
-        reloads(self.reloads.as_deref(), page);
     }
 }
 
@@ -276,17 +273,6 @@ fn listeners(counters: &Counters, page: &mut Page) {
         "rookery_listener_handshake_failures_total",
         "Accepted sockets whose handshake failed, by reason.",
         all.iter().flat_map(|(at, s)| s.handshake_failures.iter().map(move |(why, n)| (labels(at, why.label()), *n))),
-    );
-}
-
-fn reloads(stats: Option<&ReloadStats>, page: &mut Page) {
-    let Some(stats) = stats else { return };
-    let of =
-        |result: &str, n: &std::sync::atomic::AtomicU64| ([("result", result.to_owned())], n.load(Ordering::Relaxed));
-    page.counters(
-        "rookery_certificate_reloads_total",
-        "Changed certificate files that were loaded (taken) or refused.",
-        [of("taken", &stats.taken), of("refused", &stats.refused)],
     );
 }
 

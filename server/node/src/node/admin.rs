@@ -22,6 +22,7 @@ use rookery_cluster::control::{SharedControl, SharedMeta, await_everywhere};
 use rookery_cluster::leases::driver::Lease;
 use rookery_cluster::placement;
 use rookery_config::Config;
+use rookery_edge::listeners::Visits;
 use rookery_metadata::Metadata;
 use rookery_net::SharedDistances;
 use rookery_net::membership::Member;
@@ -37,6 +38,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::cells::Cells;
+use crate::client_tls::ClientCertificates;
 use crate::features::Features;
 use crate::lifecycle::backup::Backups;
 use crate::lifecycle::stale_copy::Folder;
@@ -66,6 +68,7 @@ pub struct Admin {
     pub cells: Arc<Cells>,
     pub features: Arc<Features>,
     pub queries: Queries,
+    pub(super) certificates: Arc<ClientCertificates>,
     /// Knows whether the data folder is an older copy.
     pub(super) folder: Arc<Folder>,
     /// Knows which nodes and shards this one does not reach.
@@ -247,7 +250,9 @@ impl Health for WithApi {
 pub struct ApiPorts {
     stop: watch::Sender<bool>,
     tasks: JoinSet<()>,
-    /// Those of the REST port, if it is open.
+    /// Takes the connections of `listeners.serve_http`, if that is on.
+    pub visits: Option<Visits>,
+    /// They serve the REST port and those connections.
     _rest_threads: Option<Threads>,
 }
 
@@ -279,14 +284,16 @@ impl ApiPorts {
         let grpc_tls =
             uses_tls(config.api.grpc).then(|| Protocol::Grpc.tls(certificates.clone(), clock.clone())).transpose()?;
         let mut administration = vec![(Protocol::Grpc, grpc, grpc_tls, Handle::current())];
-        let mut rest_threads = None;
-        if let Some((rest, at)) = rest {
+        // Clients publish and subscribe there, and Raft and leases must not wait for them (R18).
+        let rest_threads =
+            (rest.is_some() || config.listeners.serves_http).then(|| Threads::start("rest", REST_THREADS));
+        let rest_threads = rest_threads.transpose().map_err(NodeError::Threads)?;
+        if let Some((rest, at)) = rest
+            && let Some(threads) = &rest_threads
+        {
             let rest_tls = uses_tls(at).then(|| Protocol::Rest.tls(certificates.clone(), clock.clone())).transpose()?;
-            // Clients publish and subscribe there, and Raft and leases must not wait for them (R18).
-            let threads = Threads::start("rest", REST_THREADS).map_err(NodeError::Threads)?;
-            let rest = move_port(rest, &threads).map_err(|error| NodeError::Port { what: "api.rest", at, error })?;
+            let rest = move_port(rest, threads).map_err(|error| NodeError::Port { what: "api.rest", at, error })?;
             administration.push((Protocol::Rest, rest, rest_tls, threads.handle()));
-            rest_threads = Some(threads);
         }
         if let Err(error) = note_address(config) {
             tracing::warn!(%error, "cannot save the address of the administration API: on this machine, commands with `--data-dir` need `--endpoint` too");
@@ -313,7 +320,15 @@ impl ApiPorts {
                 stopped(stop.subscribe()),
             ));
         }
-        Ok(Self { stop, tasks, _rest_threads: rest_threads })
+        let mut visits = None;
+        if config.listeners.serves_http
+            && let Some(threads) = &rest_threads
+        {
+            let (hand_over, server) = api::serve_visits(service, clock, crowding, stopped(stop.subscribe()));
+            tasks.spawn_on(server, &threads.handle());
+            visits = Some(hand_over);
+        }
+        Ok(Self { stop, tasks, visits, _rest_threads: rest_threads })
     }
 
     /// Closes the ports. Calls in progress get a moment to finish.

@@ -14,6 +14,7 @@ use rookery_query::Handlers;
 use rookery_query::backlogs::{
     FindBacklog, ReadBacklog, RecentDrops, RemoveFromBacklog, RetryDeadLetters, SeenEntry, SlowSubscribers,
 };
+use rookery_query::certificates::CertificateWarnings;
 use rookery_query::clients::HubCommand;
 use rookery_query::requests::{
     AwaitApplied, AwaitServing, ChangePin, CopyMetadata, CopyPinnedMessages, CopyPinnedOwners, CopyRetained, History,
@@ -49,6 +50,7 @@ pub fn handlers(admin: &Arc<Admin>) -> Handlers {
     table.add_numbered(features, async |features, _, HookStatus(broker)| Some(features.activity.of(broker)));
     table
         .add_numbered(cells, async |cells, _, Refusals(filter)| Some(cells.cluster().admission.refusals.list(&filter)));
+    table.add_numbered(admin, async |admin, _, CertificateWarnings| Some(admin.certificates.warnings()));
     table.add_numbered(admin, log_ends);
     table.add_numbered(admin, await_serving);
     table.add_numbered(cells, await_applied);

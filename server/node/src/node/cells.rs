@@ -124,6 +124,10 @@ impl listeners::Workers for Cells {
         self.cluster().admission.note_refusal(refusal);
     }
 
+    fn is_custom_domain(&self, name: &str) -> bool {
+        self.cluster().metadata.view().broker_of_domain(name.trim_end_matches('.')).is_some()
+    }
+
     fn post(&self, worker: usize, mail: Vec<Mail>) {
         // Between two incarnations, the connections are closed.
         if let Some(services) = self.front() {

@@ -14,7 +14,6 @@
 
 mod admin;
 mod answers;
-mod api_tls;
 mod cells;
 mod clients;
 mod drain;
@@ -51,7 +50,7 @@ use rookery_cluster::message_stores::MessageStores;
 use rookery_cluster::placement::driver::Placement;
 use rookery_config::{Config, fit_memory};
 use rookery_metadata::{Metadata, Views};
-use rookery_net::pki::CaHash;
+use rookery_net::pki::NodeTls;
 use rookery_net::{SharedNet, TlsPeerChannels};
 use rookery_query::Handlers;
 use rookery_raft::Groups;
@@ -66,7 +65,6 @@ use self::monitoring::NodeHealth;
 use self::peer_port::Serving;
 use self::ports::ClientPorts;
 use crate::lifecycle::NodeError;
-use crate::lifecycle::authority::Authority;
 use crate::lifecycle::removal::Removal;
 use crate::lifecycle::watchdog::RunningFile;
 use crate::peers::card;
@@ -137,7 +135,7 @@ struct Node {
     host: Arc<dyn Host>,
     config: Config,
     files: Arc<NodeFiles>,
-    ca: CaHash,
+    tls: Arc<NodeTls>,
     clock: SharedClock,
     rng: SharedRng,
     stores: Arc<Stores>,
@@ -148,7 +146,6 @@ struct Node {
     peers: Arc<TlsPeerChannels>,
     cells: Arc<Cells>,
     accountant: Accountant,
-    authority: Arc<Authority>,
     admin: Arc<Admin>,
     _handlers: Arc<Handlers>,
     health: Arc<NodeHealth>,
@@ -184,7 +181,7 @@ impl Node {
             files: self.files.clone(),
             data: self.config.node.data_dir.clone(),
             address: card::advertised(&self.config),
-            ca: self.ca,
+            tls: self.tls.clone(),
             net: self.host.net(),
             clock: self.clock.clone(),
             lease: self.admin.lease.clone(),

@@ -56,6 +56,7 @@ impl Health for NodeHealth {
         metrics::usage::metrics(&super::usage::here(cells, |_| true).by_broker(), &view, page);
         metrics::load(&self.admin.links.load(), &super::load::backlog(cells), page);
         self.ports.get().into_iter().for_each(|ports| ports.metrics(page));
+        self.admin.certificates.metrics(page);
         let refusals = cells.cluster().admission.refusals.counts().into_iter();
         page.counters(
             "rookery_refusals_total",

@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use rookery_edge::listeners::{Bounds, Listeners};
+use rookery_edge::listeners::{Bounds, Listeners, Visit};
 use tokio::task::JoinSet;
 
 use super::{Node, local};
-use crate::client_tls::ClientCertificates;
 use crate::lifecycle::NodeError;
 use crate::metrics::PortStats;
 
@@ -20,15 +19,17 @@ impl Node {
         let (config, cluster, mut tasks) = (&self.config, self.cells.cluster(), JoinSet::new());
         let features = cluster.features.clone();
         features.start(&mut tasks, || local::new(&self.cells, &self.rng)).map_err(NodeError::Feature)?;
-        let visits = Arc::new(move |visit, from| features.hubs.visit(visit, from));
-        let certificates = ClientCertificates::load(config, &self.metadata, &self.authority, &self.clock, &self.rng)?;
-        let (tls, reloads) = (certificates.tls.clone(), certificates.stats());
+        let http = self.api.as_ref().and_then(|api| api.visits.clone());
+        let visits = Arc::new(move |visit: Visit, from| match &http {
+            Some(http) if !visit.is_for_hub() => http(visit, from),
+            _ => features.hubs.visit(visit, from),
+        });
+        let tls = self.admin.certificates.tls.clone();
         let (bounds, threads) = (Bounds::of(&config.limits), self.handshake_threads.handle());
         let (ports, budgets, workers) = (&config.listeners, &cluster.budgets, self.cells.clone());
         let listeners = Listeners::start_with(ports, bounds, Some(tls), workers, Some(visits), budgets, &threads)
             .map_err(NodeError::Listen)?;
-        tasks.spawn(certificates.keep());
-        let _ = self.health.ports.set(PortStats { listeners: listeners.counters(), reloads });
+        let _ = self.health.ports.set(PortStats { listeners: listeners.counters() });
         Ok(ClientPorts { listeners, _tasks: tasks })
     }
 }

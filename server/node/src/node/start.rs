@@ -1,6 +1,6 @@
 //! Starts the parts of a node that run before it serves clients.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -16,12 +16,13 @@ use rookery_broker::Accountant;
 use rookery_broker::budgets::Budgets;
 use rookery_cluster::claims::LocalShards;
 use rookery_cluster::control::{GrpcControl, NodeMetadata, SharedControl, SharedMeta};
-use rookery_cluster::join::{NodeFiles, keep_renewed};
+use rookery_cluster::join::{NodeFiles, Renewal};
 use rookery_cluster::leases::driver::Lease;
 use rookery_cluster::placement::driver::Placement;
 use rookery_config::Config;
 use rookery_delivery::Context;
 use rookery_edge::admission::Admission;
+use rookery_edge::listeners::reload::CertificateFiles;
 use rookery_edge::outbound::{Outbound, SystemNames};
 use rookery_metadata::{Metadata, Views};
 use rookery_net::pki::NodeTls;
@@ -32,7 +33,6 @@ use tokio::sync::{OnceCell, watch};
 use tokio::task::JoinSet;
 
 use super::admin::{Admin, ApiPorts};
-use super::api_tls::ApiCertificates;
 use super::cells::Cells;
 use super::home_cell::Contact;
 use super::monitoring::NodeHealth;
@@ -40,13 +40,14 @@ use super::peer_port::PeerPort;
 use super::services::Parts;
 use super::usage::{self, UsageFile, UsageRecorder};
 use super::{Administration, Host, Node, answers, drain, follow, history, load, local, migrate, recovery, sys_totals};
+use crate::client_tls::{ApiCertificates, ClientCertificates};
 use crate::features::Features;
 use crate::homes::{self};
 use crate::housekeeping::{expired_passwords, retired_keys};
-use crate::lifecycle::authority::{Authority, renewal};
+use crate::lifecycle::authority::Authority;
 use crate::lifecycle::backup::Backups;
 use crate::lifecycle::stale_copy::Folder;
-use crate::lifecycle::{NodeError, bootstrap, recover, sealing_key};
+use crate::lifecycle::{NodeError, bootstrap, own_certificate, recover, sealing_key};
 use crate::peers::links::Links;
 use crate::peers::{card, latency_warning};
 use crate::replicas::disk_space;
@@ -80,6 +81,8 @@ impl Node {
         let files = Arc::new(files.ok_or_else(|| recover::no_member(data))?);
         let (clock, rng): (SharedClock, SharedRng) = (host.clock(), Arc::new(SystemRng));
         let tls = files.tls(clock.clone())?;
+        let certificate_files =
+            CertificateFiles::load(&config.listeners, clock.wall()).map_err(NodeError::Certificate)?;
         let data_threads = host.threads("data", 1).map_err(NodeError::Threads)?;
         let handshake_threads = host.threads("handshakes", HANDSHAKE_THREADS).map_err(NodeError::Threads)?;
         let shard_threads = host.threads("shards", shard_threads(config)).map_err(NodeError::Threads)?;
@@ -113,7 +116,7 @@ impl Node {
         }
         let control: SharedControl = host.control(Arc::new(GrpcControl::new(shared_peers)));
         let folder =
-            Folder::open(data, &files, (host.net(), tls.ca_hash()), &clock, &groups, &metadata, &stores.retained);
+            Folder::open(data, &files, (host.net(), tls.clone()), &clock, &groups, &metadata, &stores.retained);
         let folder = Arc::new(folder.map_err(NodeError::Files)?);
         let begin = folder.clone();
         let begin = Arc::new(move |last, next| begin.begin(last, next));
@@ -201,6 +204,10 @@ impl Node {
             rng: rng.clone(),
             lease: lease.clone(),
         });
+        let certificates = ClientCertificates::new(config, tls.clone(), authority.clone())?;
+        if let Some(files) = certificate_files {
+            tasks.spawn(certificates.clone().serve_files(files));
+        }
         let proxy_threads = host.threads_on_demand("proxy", config.node.workers);
         let (tunnels, mut proxy) = (tunnels(&cells, &proxy_threads), JoinSet::new());
         proxy.spawn(cells.proxy.clone().run(tunnels.clone()));
@@ -237,6 +244,7 @@ impl Node {
             features: services.features.clone(),
             queries: queries.clone(),
             folder,
+            certificates: certificates.clone(),
             links,
             members: RwLock::default(),
             distances: peers.distances(),
@@ -265,12 +273,11 @@ impl Node {
             messages: local::new(&cells, &rng),
             outbound,
         };
-        let ca = tls.ca_hash();
         let service = Service::new(metadata.clone(), tools, rookery_admin::resources::catalog());
         let api = match host.administers(administration(&service, &health)) {
             true => None,
             false => {
-                let certificates = ApiCertificates::new(&config.api.names, &tls, authority.clone());
+                let certificates = ApiCertificates::new(config, certificates);
                 Some(
                     ApiPorts::open(config, service, health.clone(), certificates, clock.clone(), &services.budgets)
                         .await?,
@@ -283,7 +290,7 @@ impl Node {
         tasks.spawn(sys_totals::collect(admin.clone()));
         tasks.spawn(load::watch(admin.clone(), host.clone(), stores.paced.clone(), stores.is_saturated.clone()));
         tasks.spawn(recovery::follow(files.node, metadata.clone(), groups.clone()));
-        keep_certificate(&mut tasks, config, tls, &authority);
+        keep_certificate(&mut tasks, config, tls.clone(), &authority);
         tasks.spawn(latency_warning::watch(files.node, metadata.clone(), peers.distances()));
         keep_keys(&mut tasks, &authority, &consensus);
         tasks.spawn(services.admission.clone().keep_fresh(consensus.clone()));
@@ -293,7 +300,7 @@ impl Node {
             host: host.clone(),
             config: config.clone(),
             files,
-            ca,
+            tls,
             clock,
             rng,
             stores,
@@ -304,7 +311,6 @@ impl Node {
             views,
             cells,
             accountant: Accountant::new(config.limits.buffers),
-            authority,
             admin,
             _handlers: handlers,
             health,
@@ -363,10 +369,18 @@ fn keep_keys(tasks: &mut JoinSet<()>, authority: &Authority, consensus: &SharedC
 
 /// Renews the node's certificate in time.
 fn keep_certificate(tasks: &mut JoinSet<()>, config: &Config, tls: Arc<NodeTls>, authority: &Arc<Authority>) {
-    let (files, hosts) = (&authority.files, bootstrap::hosts(config));
-    let ask = renewal(authority.clone(), files.node, hosts.clone());
-    let data = config.node.data_dir.clone();
-    tasks.spawn(keep_renewed(tls, data, files.key_pem.clone(), hosts, ask, authority.clock.clone()));
+    let mut hosts = bootstrap::hosts(config);
+    // A caller at an IP address sends no SNI, so the API shows it the node's own certificate.
+    hosts.extend(config.node.names.iter().filter(|name| name.parse::<IpAddr>().is_ok()).cloned());
+    let renewal = Renewal {
+        tls,
+        data: config.node.data_dir.clone(),
+        key_pem: authority.files.key_pem.clone(),
+        hosts,
+        clock: authority.clock.clone(),
+        rng: authority.rng.clone(),
+    };
+    tasks.spawn(own_certificate::keep(authority.clone(), renewal));
 }
 
 /// Creates the tracker of broken links to other nodes.

@@ -22,6 +22,7 @@ const FIELDS: &[&str] = &[
     "preset",
     "limits",
     "endpoint",
+    "domains",
     "on_publish_url",
     "on_publish_topics",
     "on_publish_failure",

@@ -7,15 +7,17 @@ use std::sync::Arc;
 use axum::Router;
 use axum::body::{Body, HttpBody as _};
 use axum::extract::Request;
+use axum::http::header::CONNECTION;
 use axum::http::request::Parts;
-use axum::http::{Method, Uri};
-use axum::response::Response;
+use axum::http::{Method, StatusCode, Uri};
+use axum::response::{IntoResponse as _, Response};
 use axum::routing::{MethodRouter, any};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use hyper::service::Service as _;
 use hyper_util::service::TowerToHyperService;
 use rookery_base::panics::catch_in;
+use rookery_edge::listeners::upgrade::HTTP_PATHS;
 use rookery_metadata::AdminProtocol;
 
 use super::body::MAX_BODY_BYTES;
@@ -67,8 +69,27 @@ pub fn router(service: &Service) -> Router {
             _ => no_path(request, body).await,
         }
     });
-    let mut router = Router::new().fallback_service(Endpoint::new("", no_path).handler(service));
-    for endpoint in actions.chain([document]).chain(service.0.catalog.endpoints.iter().cloned()) {
+    let endpoints = actions.chain([document]).chain(service.0.catalog.endpoints.iter().cloned());
+    let router = route_all(service, endpoints, Endpoint::new("", no_path));
+    // A base URL that ends with a slash makes clients send two.
+    let plain = TowerToHyperService::new(router.clone());
+    router.route(&format!("{BASE}//{{*rest}}"), any(move |request| plain.call(with_one_slash(request))))
+}
+
+/// Routes what WebSocket listeners serve with `listeners.serve_http`.
+pub fn client_router(service: &Service) -> Router {
+    let is_for_clients = |it: &&Endpoint| HTTP_PATHS.iter().any(|path| it.path.starts_with(path));
+    // The first request of a connection has chosen this server. A new connection can reach MQTT or a hub.
+    let elsewhere = Endpoint::new("", |_, _| async {
+        let text = "this connection serves only ingests and messages over HTTP\n";
+        (StatusCode::NOT_FOUND, [(CONNECTION, "close")], text).into_response()
+    });
+    route_all(service, service.0.catalog.endpoints.iter().filter(is_for_clients).cloned(), elsewhere)
+}
+
+fn route_all(service: &Service, endpoints: impl Iterator<Item = Endpoint>, fallback: Endpoint) -> Router {
+    let mut router = Router::new().fallback_service(fallback.handler(service));
+    for endpoint in endpoints {
         let (path, handler) = (endpoint.path.clone(), endpoint.handler(service));
         // The router matches an empty part anywhere but at the end.
         if let Some(last) = path.rfind('{').filter(|_| path.ends_with('}')) {
@@ -76,9 +97,7 @@ pub fn router(service: &Service) -> Router {
         }
         router = router.route(&path, handler);
     }
-    // A base URL that ends with a slash makes clients send two.
-    let plain = TowerToHyperService::new(router.clone());
-    router.route(&format!("{BASE}//{{*rest}}"), any(move |request| plain.call(with_one_slash(request))))
+    router
 }
 
 fn with_one_slash(mut request: Request) -> Request {

@@ -1,5 +1,6 @@
 //! Actions on brokers.
 
+pub mod domains;
 mod home;
 pub mod limits;
 
@@ -186,6 +187,7 @@ fn message(caller: &Caller, id: BrokerId) -> ApiResult<admin::Broker> {
         auth_type: name_of(auth.auth_type, AUTH_TYPES).to_owned(),
         client_id_from: name_of(auth.client_id, CLIENT_ID_FROM).to_owned(),
         client_ca: auth.authority.map(|authority| authority.certificates).unwrap_or_default(),
+        domains: broker.domains.clone(),
         former_names: state.former_names_of_broker(broker).map(ToString::to_string).collect(),
         endpoint: format!("mqtts://{}.{}.{}:{}", broker.name, namespace.name, endpoint.domain, endpoint.mqtts_port),
         on_publish_url: caller.shown_url(settings.on_publish.as_deref().unwrap_or_default()),

@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use rookery_metadata::BrokerLimits;
 use rookery_proto::admin;
 
+use super::actions::domains::{add_domain, remove_domain};
 use super::actions::limits::preset_limits;
 use super::actions::{create, delete, describe, free_name, list, update};
 use crate::api::Catalog;
 use crate::api::grpc::grpc;
 use crate::api::parse::non_empty;
 use crate::api::rest::fields::{
-    BROKER, DESCRIPTION, FORMER_NAME, Field, Kind, NAMESPACE, NEW_NAME, PRESETS, body, required,
+    BROKER, DESCRIPTION, FORMER_NAME, Field, Kind, NAMESPACE, NEW_NAME, PRESETS, body, path, required,
 };
 use crate::api::rest::{BROKER_PATH, NAMESPACE_PATH, routes};
 use crate::api::view::{Id, Omitted, OrNull, Time, view};
@@ -49,6 +50,8 @@ view!(admin::Broker as "Broker", |it| {
     client_ca: OrNull,
     /// Names that it had before, and that still work.
     former_names,
+    /// Its custom domains.
+    domains,
     /// The URL in `on_publish`; empty: none.
     on_publish_url,
     /// Filters of the messages that go to the hook; empty: all messages.
@@ -145,6 +148,8 @@ pub fn register(catalog: &mut Catalog) {
         describe(DescribeBrokerRequest) -> Broker;
         delete(DeleteBrokerRequest) -> DeleteBrokerReply {};
         free_name(FreeBrokerNameRequest) -> FreeNameReply {};
+        add_domain(BrokerDomainRequest) -> Broker;
+        remove_domain(BrokerDomainRequest) -> Broker;
         issue(IssueRequest) -> IssueReply;
         revoke(RevokeRequest) -> RevokeReply;
         unrevoke(UnrevokeRequest) -> UnrevokeReply;
@@ -183,5 +188,13 @@ pub fn register(catalog: &mut Catalog) {
         /// Gives up a former name of a broker. Its host name ends, and others can take the name.
         DELETE BROKER_PATH "/former_names/{name}", freeBrokerName [if_match]:
         free_name(FreeBrokerNameRequest { namespace: NAMESPACE, broker: BROKER, name: FORMER_NAME });
+        /// Gives a broker a custom domain. Needs an administrator of the whole cluster.
+        POST BROKER_PATH "/domains", addDomain: add_domain(BrokerDomainRequest {
+            namespace: NAMESPACE, broker: BROKER, domain: required(body("domain", Kind::Text, "A host name outside `node.domain`.")),
+        });
+        /// Removes a custom domain. Open connections stay. Needs an administrator of the whole cluster.
+        DELETE BROKER_PATH "/domains/{domain}", removeDomain: remove_domain(BrokerDomainRequest {
+            namespace: NAMESPACE, broker: BROKER, domain: path("domain", Kind::Text, "The custom domain."),
+        });
     }
 }

@@ -1,6 +1,7 @@
 //! Actions on the cluster.
 
 mod backlog;
+mod certificates;
 mod drops;
 mod links;
 mod losses;
@@ -57,8 +58,9 @@ const MAX_JOIN_USES: u32 = 1000;
 pub async fn status(call: Call, _: admin::StatusRequest) -> ApiResult<admin::StatusReply> {
     let caller = call.read(OBSERVER).await?;
     let cluster = &caller.cluster;
-    let (mut reports, drops, mut bridges, slow) = tokio::join!(
+    let (mut reports, certificates, drops, mut bridges, slow) = tokio::join!(
         reports(&caller),
+        certificates::warnings(&caller),
         drops::warnings(&caller),
         bridge_warnings(&caller),
         slow_subscribers::warnings(&caller)
@@ -77,6 +79,7 @@ pub async fn status(call: Call, _: admin::StatusRequest) -> ApiResult<admin::Sta
         warnings: [
             seen.warnings(),
             cluster.warnings(),
+            certificates,
             drops,
             bridges,
             warning_of_expiry(caller.service()).into_iter().collect(),
@@ -170,7 +173,7 @@ fn node_is_named(node: &str) -> ApiResult<()> {
     if node.is_empty() { Err(ApiError::invalid("node is missing")) } else { Ok(()) }
 }
 
-fn ca_hash(state: &State) -> ApiResult<CaHash> {
+pub(crate) fn ca_hash(state: &State) -> ApiResult<CaHash> {
     let broken = |why: &str| ApiError::internal(format!("cannot use the cluster's CA: {why}"));
     let cluster = state.cluster().ok_or_else(|| broken("the cluster is not initialized"))?;
     let certificate = CertificateDer::from_pem_slice(cluster.ca_pem.as_bytes()).map_err(|e| broken(&e.to_string()))?;

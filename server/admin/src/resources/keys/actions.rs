@@ -1,5 +1,6 @@
 //! Actions on the signing keys of brokers.
 
+pub mod ca;
 pub mod sealing;
 
 use rookery_edge::auth::{Jwk, Lifetime, generate_key, jwk_set};

@@ -2,6 +2,7 @@
 
 use rookery_proto::admin;
 
+use super::actions::ca::{describe_ca, rotate_ca};
 use super::actions::sealing::change_sealing_key;
 use super::actions::{public_keys, remove, rotate};
 use crate::api::Catalog;
@@ -29,11 +30,25 @@ view!(admin::ChangeSealingKeyReply, |it| {
     changed,
 });
 
+view!(admin::ClusterCa as "ClusterCa", |it| {
+    /// `none`, `started` or `switched`.
+    rotation,
+    /// SHA-256 of the certificate of the CA that signs.
+    fingerprint,
+    expires_on: Time,
+    /// The certificates that clients should trust, PEM. There are two during a rotation.
+    bundle,
+    /// The nodes that have not stored the last step.
+    pending_nodes,
+});
+
 pub fn register(catalog: &mut Catalog) {
     grpc!(catalog, admin::keys_server::{Keys, KeysServer} {
         rotate(RotateKeysRequest) -> PublicKeysReply;
         remove(RemoveKeyRequest) -> PublicKeysReply;
         change_sealing_key(ChangeSealingKeyRequest) -> ChangeSealingKeyReply;
+        describe_ca(DescribeCaRequest) -> ClusterCa;
+        rotate_ca(RotateCaRequest) -> ClusterCa;
     });
     routes! { catalog, admin:
         /// Returns the keys that verify the broker's credentials, as a JSON Web Key Set.
@@ -53,5 +68,13 @@ pub fn register(catalog: &mut Catalog) {
         });
         /// Encrypts all stored secrets with the newest key in the setting `cluster.sealing_key`, which every node must have.
         POST ROOT "/cluster/sealing_key", changeSealingKey: change_sealing_key(ChangeSealingKeyRequest {});
+        /// Returns the cluster's CA, and the state of its rotation.
+        GET ROOT "/cluster/ca", describeCa: describe_ca(DescribeCaRequest {});
+        /// Takes one step in the rotation of the cluster's CA. A step that would lock a node out is refused.
+        POST ROOT "/cluster/ca", rotateCa: rotate_ca(RotateCaRequest {
+            step: required(body("step", Kind::Word(&["start", "switch", "finish", "revert", "cancel"]),
+                "`start` trusts a new CA, `switch` signs with it, and `finish` drops the old one. `revert` undoes `switch`, \
+                 and `cancel` undoes `start`.")),
+        });
     }
 }

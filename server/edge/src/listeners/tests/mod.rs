@@ -8,6 +8,7 @@ mod pem;
 mod pings;
 mod proxied;
 mod records;
+mod reload;
 mod secure;
 mod transports;
 mod turns;
@@ -67,13 +68,14 @@ fn on_loopback() -> ListenersConfig {
 fn resolver() -> (Arc<DynamicResolver>, String) {
     let ca = ClusterCa::generate(ClusterId(7), SystemClock.wall(), &SystemRng).unwrap();
     let pem = ca.cert_pem().to_owned();
+    let ca = Arc::new(ca);
     let judge = |name: &str| match name {
         "none.acme.rookery.localhost" => NameVerdict::Refuse,
         name if name.ends_with(".rookery.localhost") => NameVerdict::Issue,
         _ => NameVerdict::Default,
     };
     let resolver = DynamicResolver::new(Box::new(judge), vec!["localhost".into()]).with_signer(
-        Arc::new(ca),
+        Arc::new(move || Some(ca.clone())),
         rookery_net::pki::KeyKind::Ecdsa,
         Arc::new(SystemClock),
         Arc::new(SystemRng),

@@ -1,16 +1,12 @@
 //! TLS: protocols, resumption, and changed certificates.
 
-use std::sync::atomic::Ordering;
-
+use rookery_net::pki::ServerCertificate;
 use rustls::version::{TLS12, TLS13};
 use rustls::{AlertDescription, HandshakeKind};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::sync::Notify;
-use tokio::task::JoinSet;
 use tokio_rustls::client::TlsStream;
 
 use super::*;
-use crate::listeners::reload::{CertSource, FileStamp, Pem, Reload, Stamp};
 
 async fn secured(world: &World, transport: Transport, config: &Arc<ClientConfig>) -> io::Result<TlsStream<TcpStream>> {
     let name = ServerName::try_from(NAME).unwrap();
@@ -114,7 +110,7 @@ async fn a_new_certificate_is_for_new_connections_and_no_ticket_goes_past_it() {
         let stranger = Arc::new(stranger);
         assert!(admitted(&world, "stranger", &stranger).await.is_err(), "signed by an authority that it does not know");
 
-        world.resolver.replace_files(&issued.chain_pem, &issued.key_pem, SystemClock.wall()).unwrap();
+        world.resolver.set_files(Some(&ServerCertificate::from_pem(&issued.chain_pem, &issued.key_pem).unwrap()), &[]);
         world.tls.renew().unwrap();
         assert!(admitted(&world, "again", &config).await.is_err(), "a ticket would have let it in");
         let new = admitted(&world, "stranger", &stranger).await.unwrap();
@@ -127,84 +123,4 @@ async fn a_new_certificate_is_for_new_connections_and_no_ticket_goes_past_it() {
             rest.push(within(old.read_u8()).await.unwrap());
         }
     }
-}
-
-/// Files in memory.
-#[derive(Default)]
-struct Fake {
-    stamp: Mutex<i128>,
-    content: Mutex<Option<&'static str>>,
-    looks: AtomicU64,
-}
-
-impl Fake {
-    fn write(&self, content: Option<&'static str>) {
-        *self.content.lock() = content;
-        *self.stamp.lock() += 1;
-    }
-}
-
-impl CertSource for Fake {
-    fn stamp(&self) -> io::Result<Stamp> {
-        self.looks.fetch_add(1, Ordering::Relaxed);
-        let of = FileStamp { modified: *self.stamp.lock(), length: 0, inode: 0, changed: 0 };
-        Ok(Stamp([of, of]))
-    }
-
-    fn read(&self) -> io::Result<Pem> {
-        let content = self.content.lock().ok_or_else(|| io::Error::other("unreadable"))?;
-        Ok(Pem { cert: content.to_owned(), key: String::new() })
-    }
-}
-
-#[tokio::test]
-async fn changed_files_are_offered_once_and_a_bad_one_is_an_error_once() {
-    let source = Arc::new(Fake::default());
-    source.write(Some("first"));
-    let (reload, pem) = Reload::begin(source.clone()).unwrap();
-    assert_eq!(pem.cert, "first");
-    let (stats, asked, taken) = (reload.stats(), Arc::new(Notify::new()), Arc::new(Mutex::new(Vec::new())));
-    let take = {
-        let taken = taken.clone();
-        move |pem: &Pem| match pem.cert.as_str() {
-            "bad" => Err("no certificate"),
-            good => {
-                taken.lock().push(good.to_owned());
-                Ok(())
-            }
-        }
-    };
-    let mut running = JoinSet::new();
-    running.spawn(reload.run(Duration::from_millis(1), asked.clone(), take));
-    let counts = || (stats.taken.load(Ordering::Relaxed), stats.refused.load(Ordering::Relaxed));
-    let looked = async || {
-        let before = source.looks.load(Ordering::Relaxed);
-        until(|| source.looks.load(Ordering::Relaxed) > before + 5).await;
-    };
-    looked().await;
-    assert_eq!(counts(), (0, 0), "nothing changed");
-    for (content, expected) in
-        [(Some("second"), (1, 0)), (Some("bad"), (1, 1)), (None, (1, 2)), (Some("second"), (2, 2)), (Some("x"), (3, 2))]
-    {
-        source.write(content);
-        until(|| counts() == expected).await;
-        looked().await;
-        assert_eq!(counts(), expected, "{content:?} once");
-    }
-    source.write(None);
-    until(|| counts() == (3, 3)).await;
-    // The files are readable again and their state has not changed, so only a request makes the node read them.
-    *source.content.lock() = Some("y");
-    asked.notify_one();
-    until(|| counts() == (4, 3)).await;
-    assert_eq!(*taken.lock(), ["second", "second", "x", "y"]);
-    running.shutdown().await;
-
-    // After a request the node reads the files at once.
-    let (reload, _) = Reload::begin(source.clone()).unwrap();
-    let stats = reload.stats();
-    running.spawn(reload.run(Duration::from_secs(3600), asked.clone(), |_: &Pem| Ok::<_, String>(())));
-    source.write(Some("y"));
-    asked.notify_one();
-    until(|| stats.taken.load(Ordering::Relaxed) == 1).await;
 }

@@ -10,6 +10,7 @@ use percent_encoding::percent_decode_str;
 use rookery_base::ids::AccountId;
 use rookery_broker::core::{Admitted, AuthRequest};
 use rookery_edge::auth::{Denied, is_ingest_key, looks_like_api_token};
+use rookery_metadata::State;
 
 use crate::api::parse::{self, BrokerRef};
 use crate::api::rest::Routed;
@@ -62,7 +63,7 @@ pub async fn admit(request: &Routed, given: &Given, from: SocketAddr) -> Result<
 async fn admit_program(call: Call, named: Option<BrokerRef>, host: &str) -> ApiResult<Admitted> {
     let caller = call.read(Access::MESSAGES).await?;
     let domain = &caller.endpoint.domain;
-    let named = named.or_else(|| broker_of_host(host, domain)).ok_or_else(|| {
+    let named = named.or_else(|| broker_of_host(&caller.state, host, domain)).ok_or_else(|| {
         ApiError::invalid(format!(
             "an API token does not say which broker is meant: use the broker's host name, BROKER.NAMESPACE.{domain}, or the \
              path /client/v4/accounts/ACCOUNT/pubsub/namespaces/NAMESPACE/brokers/BROKER/..."
@@ -88,8 +89,11 @@ fn host_name(service: &Service, account: Option<AccountId>, target: &BrokerRef) 
 }
 
 /// The broker whose host name this is.
-fn broker_of_host(host: &str, domain: &str) -> Option<BrokerRef> {
+fn broker_of_host(state: &State, host: &str, domain: &str) -> Option<BrokerRef> {
     let host = host.to_ascii_lowercase();
+    if let Some(broker) = state.broker_of_domain(host.trim_end_matches('.')) {
+        return BrokerRef::parse(&broker.namespace.to_string(), &broker.id.to_string()).ok();
+    }
     let (broker, namespace) = host.strip_suffix(domain)?.strip_suffix('.')?.split_once('.')?;
     BrokerRef::parse(namespace, broker).ok()
 }
