@@ -78,6 +78,8 @@ impl Level {
     pub const EXACT_ACCESS: Level = Level(14);
     /// The metadata has daily totals of usage, and ceilings on the limits of brokers.
     pub const USAGE: Level = Level(14);
+    /// API tokens record their creators and can cover one broker, and people can sign in by OpenID Connect.
+    pub const SIGN_IN: Level = Level(14);
     /// The hash of a user's password may be Argon2.
     pub const ARGON2_HASHES: Level = Level(14);
     /// Brokers have the limit `strict_receive_maximum`.

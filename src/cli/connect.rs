@@ -150,7 +150,7 @@ impl ApiOptions {
         let own = context.filter(|context| endpoint.as_ref().is_none_or(|url| context.endpoints.contains(url)));
         let kept = own.and_then(|context| {
             let file = || context.token_file.clone().map(Token::File);
-            context.token.clone().map(Token::Text).or_else(file)
+            context.session.clone().or_else(|| context.token.clone()).map(Token::Text).or_else(file)
         });
         // The same is true of the token of `rookery dev`.
         let is_dev = |url: &String| is_node_of(dev, url);
@@ -161,7 +161,7 @@ impl ApiOptions {
         let token = token.or_else(|| env("ROOKERY_API_TOKEN_FILE").map(|file| Token::File(file.into())));
         let token = token.or(kept).or_else(|| from_dev.map(Token::File)).ok_or_else(|| {
             Failure::usage("no API token is given").hint(match of_context || self.ignores_variables() {
-                true => "name a file with --api-token-file: ROOKERY_API_TOKEN may belong to another cluster",
+                true => "run `rookery login`, or name a file with --api-token-file: ROOKERY_API_TOKEN may belong to another cluster",
                 false => "set ROOKERY_API_TOKEN, or name a file with --api-token-file; on a node's machine, --data-dir DIR needs none",
             })
         })?;
@@ -256,13 +256,24 @@ pub(crate) struct Api {
 impl Api {
     /// Finds the server and the token. Does not connect yet.
     pub(crate) fn find(options: &ApiOptions) -> Result<Self, Failure> {
-        let (Target { endpoints, token, ca }, pem) = match &options.data_dir {
+        let (target, pem) = match &options.data_dir {
             Some(data) => options.as_owner(data)?,
             None => {
                 let context = options.chosen_context(variable)?;
                 (options.target(dev_info(options.dev_folder()).as_ref(), context.as_ref(), variable)?, None)
             }
         };
+        Self::at(target, pem, options)
+    }
+
+    /// The nodes of a context, with this API token. A sign-in has an empty one.
+    pub(super) fn of_context(context: &Context, token: String) -> Result<Self, Failure> {
+        let target = Target { endpoints: context.endpoints.clone(), token: Token::Text(token), ca: context.ca.clone() };
+        Self::at(target, None, &ApiOptions::default())
+    }
+
+    /// `pem` is the CA to trust if the target names none.
+    fn at(Target { endpoints, token, ca }: Target, pem: Option<String>, options: &ApiOptions) -> Result<Self, Failure> {
         let token = token.read()?;
         if rookery_jwt::Token::split(&token)
             .is_ok_and(|it| it.claims.json().is_ok_and(|it: serde_json::Value| it.get("topicAcl").is_some()))
@@ -270,7 +281,10 @@ impl Api {
             return Err(Failure::refused("this is the token of an MQTT client, not an API token")
                 .hint("`rookery token create` creates one"));
         }
-        let bearer = format!("Bearer {token}").parse().map_err(|_| Failure::usage("the API token is not one line"))?;
+        let bearer = format!("Bearer {token}")
+            .trim_end()
+            .parse()
+            .map_err(|_| Failure::usage("the API token is not one line"))?;
         let ca = match ca {
             _ if !endpoints.iter().any(|url| scheme(url) == "https") => None,
             Some(file) => Some(read_file(&file)?),

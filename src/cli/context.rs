@@ -1,6 +1,7 @@
 //! `rookery context`: clusters with names, so that nobody has to repeat endpoints and tokens.
 
 mod file;
+mod session;
 #[cfg(test)]
 mod tests;
 
@@ -13,6 +14,7 @@ use serde_json::{Value, json};
 use tonic::transport::Uri;
 
 pub(super) use self::file::{Context, Contexts};
+pub(super) use self::session::SessionContext;
 use super::Failure;
 use super::connect::{dev_info, variable};
 use super::output::{self, Output};
@@ -53,7 +55,7 @@ enum ContextCommand {
 }
 
 /// A new context.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 struct New {
     /// Letters, digits, `.`, `_` and `-`.
     name: String,
@@ -79,8 +81,7 @@ struct New {
 }
 
 pub(super) fn run(options: ContextOptions) -> Result<(), Failure> {
-    let nowhere = || Failure::usage("there is no configuration directory: neither XDG_CONFIG_HOME nor HOME is set");
-    let file = file::place(variable).ok_or_else(nowhere)?;
+    let file = contexts_file()?;
     let mut contexts = Contexts::load(&file)?;
     let warning = overridden(variable).filter(|_| matches!(options.command, ContextCommand::Use { .. }));
     let done = match options.command {
@@ -121,6 +122,11 @@ pub(super) fn run(options: ContextOptions) -> Result<(), Failure> {
     Ok(())
 }
 
+fn contexts_file() -> Result<PathBuf, Failure> {
+    let nowhere = || Failure::usage("there is no configuration directory: neither XDG_CONFIG_HOME nor HOME is set");
+    file::place(variable).ok_or_else(nowhere)
+}
+
 /// A warning if variables choose the server, so that `context use` does not. `env` reads a variable.
 fn overridden(env: impl Fn(&str) -> Option<String>) -> Option<String> {
     let set: Vec<&str> = ["ROOKERY_ENDPOINT", VARIABLE].into_iter().filter(|name| env(name).is_some()).collect();
@@ -131,6 +137,7 @@ fn overridden(env: impl Fn(&str) -> Option<String>) -> Option<String> {
 /// A context for people and programs, without secrets.
 fn shown(contexts: &Contexts, name: &str, context: &Context) -> Value {
     let token = match (&context.token, &context.token_file) {
+        _ if context.session.is_some() => Some("from `rookery login`".to_owned()),
         (Some(_), _) => Some("stored here".to_owned()),
         (None, file) => file.as_ref().map(|file| file.display().to_string()),
     };
@@ -160,7 +167,7 @@ fn add(contexts: &mut Contexts, new: New) -> Result<(), Failure> {
         let endpoints: Vec<String> = endpoint.iter().map(|url| url.trim().to_owned()).collect();
         endpoints.iter().try_for_each(|url| check(url))?;
         let token = api_token.map(|token| token.trim().to_owned());
-        Context { endpoints, ca: whole(api_ca)?, token, token_file: whole(api_token_file)?, namespace }
+        Context { endpoints, ca: whole(api_ca)?, token, token_file: whole(api_token_file)?, namespace, session: None }
     };
     contexts.current.get_or_insert_with(|| name.clone());
     contexts.context.insert(name, context);

@@ -28,8 +28,9 @@ use crate::cli::commands::ingest::datagen;
 use crate::cli::commands::messages::{publish, retained, subscribe};
 use crate::cli::commands::{
     accounts as account, audit, backlogs as backlog, bench, brokers as broker, ceilings, changes, clients as client,
-    cluster, config, console, dev, health, hubs as hub, imports as import, ingest, links as link,
-    namespaces as namespace, push, queues as queue, serve, tokens as token, traffic, usage, users as user, watchdog,
+    cluster, config, console, dev, health, hubs as hub, imports as import, ingest, links as link, login,
+    namespaces as namespace, push, queues as queue, serve, sso, tokens as token, traffic, usage, users as user,
+    watchdog,
 };
 
 /// A clustered MQTT pub/sub service that you run yourself.
@@ -95,6 +96,12 @@ enum Command {
     Watch(changes::WatchCommand),
     /// Print a link that opens the web console, signed in with your API token.
     Console(console::ConsoleCommand),
+    /// Sign in with your organization's OpenID Connect (OIDC) provider.
+    Login(login::LoginCommand),
+    /// End the session of `rookery login`.
+    Logout(login::LogoutCommand),
+    /// Set up single sign-on for administrators, and give groups their roles.
+    Sso(WithApi<sso::SsoCommand>),
     /// Manage API tokens.
     Token(WithApi<token::TokenCommand>),
     /// Print or export the audit log of all administrative changes.
@@ -182,6 +189,9 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Command::Ingest(with) => ingest::run(&with.api, with.command),
         Command::Datagen(command) => datagen::run(&command),
         Command::Trace(command) => trace::run(command),
+        Command::Login(command) => login::login(command),
+        Command::Logout(command) => login::logout(command),
+        Command::Sso(with) => sso::run(&Api::find(&with.api)?, with.command),
         Command::Token(with) => token::run(&Api::find(&with.api)?, with.command),
         Command::Audit(command) => audit::run(&command),
         Command::Cluster(with) => cluster::run(&with.api, with.command),

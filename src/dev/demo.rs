@@ -114,10 +114,11 @@ impl Demo {
     /// # Errors
     /// The error of the node.
     pub async fn console(&self) -> Result<String, String> {
-        let reply = call(&self.token, CreateConsoleLinkRequest { expiration: Some(LINK_S) }, |request| {
-            let mut client = ConsoleClient::new(self.channel.clone());
-            async move { client.create_link(request).await }
-        });
+        let reply =
+            call(&self.token, CreateConsoleLinkRequest { expiration: Some(LINK_S), ..<_>::default() }, |request| {
+                let mut client = ConsoleClient::new(self.channel.clone());
+                async move { client.create_link(request).await }
+            });
         match reply.await {
             Ok(link) => Ok(link.into_inner().url),
             Err(status) if status.code() == Code::FailedPrecondition => Ok(String::new()),

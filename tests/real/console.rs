@@ -30,6 +30,12 @@ async fn every_page_and_form_works() {
     in_browser("console/pages.mjs").await;
 }
 
+#[tokio::test]
+#[ignore = "interop: needs Chromium"]
+async fn people_sign_in_with_openid_connect() {
+    in_browser("console/sign_in.mjs").await;
+}
+
 #[test]
 #[ignore = "interop: needs Node.js"]
 fn the_modules_that_need_no_browser() {

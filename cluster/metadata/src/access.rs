@@ -71,6 +71,10 @@ pub struct AccessRules {
     pub drops_forbidden: bool,
     /// One identity may take over and resume the sessions of another.
     pub shares_sessions: bool,
+    /// Rounds of PBKDF2 for new passwords. `None`: the default.
+    pub password_rounds: Option<u32>,
+    /// A weaker hash is replaced when its user logs in.
+    pub upgrades_hashes: bool,
 }
 
 /// The rules for clients without a credential.
@@ -93,6 +97,8 @@ pub struct AccessPatch {
     pub trusts_proxy: Option<bool>,
     pub drops_forbidden: Option<bool>,
     pub shares_sessions: Option<bool>,
+    pub password_rounds: Option<u32>,
+    pub upgrades_hashes: Option<bool>,
 }
 
 /// A change of whom a broker admits. A backup consists of them too.
@@ -114,6 +120,8 @@ pub enum AccessChange {
     List(ListPart),
     /// Removes the revocation lists from this URL, or all.
     RemoveLists(Option<String>),
+    /// Replaces a user's hash, if it is still `old`, with another hash of the same password. Connections stay open.
+    Rehash { name: Arc<str>, old: Arc<str>, new: Arc<str> },
 }
 
 /// Where the next part of a backup begins: at this broker, after this user.
@@ -146,6 +154,8 @@ impl AccessPatch {
             trusts_proxy: self.trusts_proxy.unwrap_or(old.trusts_proxy),
             drops_forbidden: self.drops_forbidden.unwrap_or(old.drops_forbidden),
             shares_sessions: self.shares_sessions.unwrap_or(old.shares_sessions),
+            password_rounds: self.password_rounds.or(old.password_rounds),
+            upgrades_hashes: self.upgrades_hashes.unwrap_or(old.upgrades_hashes),
         }
     }
 }
@@ -170,6 +180,7 @@ impl BrokerAccess {
                 .into_iter()
                 .try_fold(false, |restricts, (name, user)| Ok(self.put_user(name, user, level)? || restricts)),
             AccessChange::DeleteUser(name) => self.delete_user(name, level).map(|()| true),
+            AccessChange::Rehash { name, old, new } => self.rehash(&name, &old, new).map(|()| false),
             AccessChange::List(part) => self.change_list(part, level, now),
             AccessChange::RemoveLists(url) => self.remove_lists(url.as_deref()).map(|()| false),
         }

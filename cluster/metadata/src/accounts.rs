@@ -81,6 +81,7 @@ fn delete(state: &mut State, cx: Cx, id: AccountId) -> Answer {
     state.accounts.remove(&id);
     state.ceilings.remove(&CeilingScope::Account(id));
     state.usage.remove(&UsageOwner::DeletedBrokers(id));
+    super::sso::forget_deleted(state);
     let scope = Scope::Account(id);
     let own: Vec<_> = state.tokens.values().filter(|t| t.scope == scope).map(|t| t.id).collect();
     for token in own {

@@ -1,4 +1,4 @@
-//! Commands about API tokens with roles, and about the audit log.
+//! Commands about API tokens with roles, single sign-on, and the audit log.
 
 use std::sync::Arc;
 
@@ -10,7 +10,9 @@ use super::apply::{Answer, Cx};
 use super::audit::{self, AuditEvent, Ended};
 use super::command::CommandBody;
 use super::outcome::Outcome;
+use super::provenance::{self, Provenance};
 use super::roles::{self, TokenGrant};
+use super::sso::{self, SsoChange};
 use super::state::State;
 use super::tokens::{ApiToken, Scope};
 
@@ -32,6 +34,12 @@ pub enum Administer {
     Note { event: AuditEvent, ended: Ended },
     /// These API tokens were used at these times.
     Used { tokens: Vec<(TokenId, UnixMillis)> },
+    /// Creates an API token with its provenance.
+    IssueToken(Box<ApiToken>),
+    /// Revokes all of these API tokens or none; see [`State::revoked_with`].
+    RevokeTokens { ids: Vec<TokenId>, cascade: bool },
+    /// Changes single sign-on.
+    Sso(SsoChange),
 }
 
 impl State {
@@ -47,8 +55,13 @@ pub(super) fn run(state: &mut State, cx: Cx, command: &Administer) -> Answer {
             let (name, created_on) = (name.clone(), cx.at);
             let (id, hash, scope, expires) = (*id, *hash, *scope, *expires);
             let (grant, last_used) = (grant.if_limited(), None);
-            roles::create(state, cx, ApiToken { id, hash, name, scope, created_on, expires, grant, last_used })
+            let provenance = Provenance::default();
+            let token = ApiToken { id, hash, name, scope, created_on, expires, grant, last_used, provenance };
+            roles::create(state, cx, token)
         }
+        Administer::IssueToken(token) => provenance::issue(state, cx, token),
+        Administer::RevokeTokens { ids, cascade } => provenance::revoke(state, cx, ids, *cascade),
+        Administer::Sso(change) => sso::run(state, cx, change),
         Administer::Audited { event, change } => audit::carry_out(state, cx, event, change),
         Administer::Note { event, ended } => {
             audit::note(state, cx, event, ended.clone());

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use rookery_base::clock::UnixMillis;
-use rookery_base::ids::{AccountId, NamespaceId, TokenId};
+use rookery_base::ids::{AccountId, BrokerId, NamespaceId, TokenId};
 use rookery_base::level::Level;
 use rookery_base::text::prefix;
 use serde::{Deserialize, Serialize};
@@ -20,6 +20,7 @@ use super::apply::{self, Answer, Cx};
 use super::authors::{self, Author, Authors};
 use super::command::CommandBody;
 use super::outcome::{Created, Outcome};
+use super::provenance::Person;
 use super::state::State;
 
 /// Most records of one namespace. Below [`Level::TENANT_SHARES`], most records of the cluster.
@@ -63,6 +64,10 @@ pub struct Origin {
     pub address: Option<IpAddr>,
     /// How they reached the cluster.
     pub protocol: AdminProtocol,
+    /// The person who has signed in, if any.
+    pub person: Option<Box<Person>>,
+    /// Their API token covers only one broker.
+    pub has_one_broker: bool,
 }
 
 /// What somebody does or tries to do. None of its texts is a secret.
@@ -80,6 +85,8 @@ pub struct AuditEvent {
     pub account: Option<AccountId>,
     /// The namespace that it concerns, whose administrators may read the record too.
     pub namespace: Option<NamespaceId>,
+    /// The only broker that it concerns, whose administrators may read the record too.
+    pub broker: Option<BrokerId>,
 }
 
 impl AuditEvent {

@@ -32,6 +32,7 @@ use super::outcome::Outcome;
 use super::pushes::{self, Push};
 use super::queues;
 use super::roles::{TokenGrant, is_covered};
+use super::sso::{self, SsoChange};
 use super::state::State;
 use super::stored::{self, Grant, NewStored, StoredKind, TextHash};
 use super::tokens::{self, ApiToken};
@@ -91,6 +92,8 @@ pub enum Entry {
     Usage(UsageOwner, UsageDays),
     /// Comes after its account or namespace.
     Ceilings(CeilingScope, Ceilings),
+    /// Comes after the brokers and before the API tokens. The client secret is encrypted like the keys of brokers.
+    Sso(SsoChange),
 }
 
 impl Entry {
@@ -185,7 +188,10 @@ impl State {
                 (part, Some(last.map_or(Cursor::Tokens(None), |last| Cursor::Revoked(Some(last)))))
             }
             Cursor::Tokens(after) => {
-                let (part, last) = part(&self.tokens, after, |it| token_entry(it));
+                let (mut part, last) = part(&self.tokens, after, |it| token_entry(it));
+                if after.is_none() {
+                    part.splice(..0, sso::entries(self).map(Entry::Sso));
+                }
                 // Nodes of earlier releases do not know what follows.
                 let next = (self.level >= Level::ACCESS_CONTROL).then_some(Cursor::Stored(None));
                 (part, last.map(|id| Cursor::Tokens(Some(id))).or(next))
@@ -310,6 +316,7 @@ pub(super) fn restore(state: &mut State, cx: Cx, entries: &[Entry]) -> Answer {
             Entry::GrantedToken { token, grant } => {
                 take_token(state, cx, ApiToken { grant: grant.if_limited(), ..token.clone() })
             }
+            Entry::Sso(change) => drop(sso::run(state, cx, change)),
             Entry::Audited { number, record } => audit::restore(state, *number, record),
             Entry::Rules(entry) => rules::restore(state, cx, entry),
             Entry::Push(push) => pushes::restore(state, push),

@@ -249,6 +249,8 @@ pub(super) fn delete(state: &mut State, cx: Cx, id: BrokerId) -> Answer {
     homes::forget(state, &broker);
     super::usage::move_to_account(state, id);
     state.brokers.remove(&id);
+    super::roles::remove_tokens(state, cx, |token| token.broker() == Some(id));
+    super::sso::forget_deleted(state);
     state.note(cx.index, Change::BrokerDeleted(id));
     Ok(Outcome::Done)
 }

@@ -270,6 +270,9 @@ impl CommandBody {
             Self::Trust(_) => Level::ACCESS_CONTROL,
             Self::Names(_) => Level::ACCESS_CONTROL,
             Self::Stored(_) => Level::ACCESS_CONTROL,
+            Self::Administer(Administer::IssueToken(_) | Administer::RevokeTokens { .. } | Administer::Sso(_)) => {
+                Level::SIGN_IN
+            }
             Self::Administer(_) => Level::ACCESS_CONTROL,
             Self::Rules(_) => Level::HOOKS_AND_LOGINS,
             Self::Push(_) => Level::PUSH_SUBSCRIPTIONS,

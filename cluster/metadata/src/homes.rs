@@ -178,14 +178,15 @@ impl State {
 
     /// The same for all brokers of a tenant, also those that were deleted lately.
     pub fn homes_serving_cut_off(&self, tenant: Within) -> BTreeSet<CellId> {
-        let is_within = |account, namespace| match tenant {
+        let is_within = |account, namespace, broker| match tenant {
             Within::Cluster => true,
             Within::Account(own) => account == Some(own),
             Within::Namespace(own) => namespace == own,
+            Within::Broker(own) => broker == own,
         };
-        let existing = self.brokers().filter(|it| is_within(self.account_of_broker(it), it.namespace));
+        let existing = self.brokers().filter(|it| is_within(self.account_of_broker(it), it.namespace, it.id));
         let deleted =
-            self.homes.deleted.iter().filter(|it| it.may_serve_cut_off && is_within(it.account, it.namespace));
+            self.homes.deleted.iter().filter(|it| it.may_serve_cut_off && is_within(it.account, it.namespace, it.id));
         existing
             .filter_map(|it| self.home_serving_cut_off(it.id))
             .chain(deleted.map(|it| self.cell_of(it.id)))

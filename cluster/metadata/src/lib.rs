@@ -40,6 +40,7 @@ mod namespaces;
 mod nodes;
 mod outcome;
 mod placement;
+mod provenance;
 mod pushes;
 mod queues;
 mod recovery;
@@ -51,6 +52,7 @@ mod revocations;
 mod roles;
 mod shares;
 mod snapshot;
+mod sso;
 mod state;
 mod stored;
 #[doc(hidden)]
@@ -105,6 +107,7 @@ pub use namespaces::{DEFAULT_MAX_BROKERS, DEFAULT_MAX_NAMESPACES, Namespace};
 pub use nodes::{Addresses, Lease, MAX_NODES, NodeCard, NodeRecord};
 pub use outcome::{Created, Outcome, Refused, RefusedKind};
 pub use placement::{MAX_SHARDS, slot_of};
+pub use provenance::{MAX_SESSIONS_OF_PERSON, Person, Provenance};
 pub use pushes::{
     MAX_PUSHES, MAX_PUSHES_OF_ACCOUNT, MAX_PUSHES_OF_BROKER, PUSH_ATTEMPTS, Push, PushChange, PushPatch, PushTarget,
 };
@@ -115,6 +118,7 @@ pub use revisions::{MAX_REVISIONS, RevisedKind, Revision, RevisionEvent};
 pub use revocations::MAX_JTI_BYTES;
 pub use roles::{Role, TokenGrant};
 pub use rookery_base::level::Level;
+pub use sso::{GroupRole, SsoChange, SsoProvider};
 pub use state::State;
 pub use stored::{
     Grant, MAX_STORED, MAX_STORED_OF_BROKER, NewStored, StoredChange, StoredCredential, StoredKind, TextHash,

@@ -21,6 +21,8 @@ pub enum Within {
     Account(AccountId),
     /// Those of a namespace.
     Namespace(NamespaceId),
+    /// Those of a broker: the broker itself, and its API tokens.
+    Broker(BrokerId),
 }
 
 /// The records of a list, and their order.
@@ -30,7 +32,7 @@ pub enum List {
     Accounts,
     /// By name.
     Namespaces,
-    /// By name. Only [`Within::Namespace`] has them.
+    /// By name. Only [`Within::Namespace`] and [`Within::Broker`] have them.
     Brokers,
     /// By name.
     Tokens,
@@ -155,5 +157,10 @@ fn rows(state: &State, list: List, id: u128) -> Vec<(Within, Position)> {
         }
     };
     let Some((seen_by, at)) = row() else { return Vec::new() };
-    seen_by.into_iter().flatten().map(|within| (within, at.clone())).collect()
+    let broker = match list {
+        List::Brokers => Some(BrokerId(id)),
+        List::Tokens => state.grant(TokenId(id)).broker,
+        List::Accounts | List::Namespaces | List::Hubs => None,
+    };
+    seen_by.into_iter().flatten().chain(broker.map(Within::Broker)).map(|within| (within, at.clone())).collect()
 }

@@ -95,9 +95,10 @@ fn delete(state: &mut State, cx: Cx, id: NamespaceId) -> Answer {
     }
     state.namespaces.remove(&id);
     state.ceilings.remove(&CeilingScope::Namespace(id));
+    super::sso::forget_deleted(state);
     state.index.namespaces.remove(&name);
     state.former_names.forget_namespace(id);
-    roles::remove_tokens_of(state, cx, id);
+    roles::remove_tokens(state, cx, |token| token.namespace() == Some(id));
     state.note(cx.index, Change::Namespace(id));
     Ok(Outcome::Done)
 }

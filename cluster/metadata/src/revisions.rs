@@ -72,6 +72,8 @@ pub struct Revision {
     pub namespace: Option<(NamespaceId, String)>,
     /// The name of its broker; empty if it has none.
     pub broker: String,
+    /// The ID of its broker, from [`Level::SIGN_IN`] on.
+    pub broker_id: Option<BrokerId>,
 }
 
 impl State {
@@ -120,7 +122,9 @@ impl Comparison<'_> {
 
     fn cluster(&mut self) {
         let Self { before, now, .. } = *self;
-        if (before.level, before.cluster_settings, &before.cluster) != (now.level, now.cluster_settings, &now.cluster) {
+        if (before.level, before.cluster_settings, &before.cluster) != (now.level, now.cluster_settings, &now.cluster)
+            || before.sso != now.sso
+        {
             let id = now.cluster().map(|it| it.id.to_string()).unwrap_or_default();
             self.found.push(Revision { id, ..Revision::default() });
         }
@@ -139,10 +143,12 @@ impl Comparison<'_> {
         for (event, id, it) in differences(&before.namespaces, &now.namespaces) {
             self.add(self.in_namespace(*id), (RevisedKind::Namespace, event), id, &it.name);
         }
-        // All that changes in a token is the time of its last use.
+        // All that changes in a token is its parent and the time of its last use.
         for (event, id, it) in differences(&before.tokens, &now.tokens).filter(|it| it.0 != RevisionEvent::Updated) {
             let place = match (it.grant.and_then(|grant| grant.namespace), it.scope) {
-                (Some(namespace), _) => self.in_namespace(namespace),
+                (Some(namespace), _) => {
+                    it.broker().map_or_else(|| self.in_namespace(namespace), |id| self.in_broker(id))
+                }
                 (None, Scope::Account(account)) => in_account(Some(account)),
                 (None, Scope::All) => in_account(None),
             };
@@ -216,7 +222,10 @@ impl Comparison<'_> {
 
     fn in_broker(&self, id: BrokerId) -> Revision {
         let found = self.now.broker(id).or_else(|| self.before.broker(id));
-        found.map(|it| Revision { broker: it.name.to_string(), ..self.in_namespace(it.namespace) }).unwrap_or_default()
+        let broker_id = (self.now.level >= Level::SIGN_IN).then_some(id);
+        found
+            .map(|it| Revision { broker: it.name.to_string(), broker_id, ..self.in_namespace(it.namespace) })
+            .unwrap_or_default()
     }
 }
 

@@ -1,6 +1,6 @@
-//! Roles of API tokens, and API tokens that cover one namespace.
+//! Roles of API tokens, and API tokens that cover one namespace or broker.
 
-use rookery_base::ids::{NamespaceId, TokenId};
+use rookery_base::ids::{BrokerId, NamespaceId, TokenId};
 use serde::{Deserialize, Serialize};
 
 use super::apply::{Answer, Cx};
@@ -43,11 +43,13 @@ pub struct TokenGrant {
     pub role: Role,
     /// The only namespace that it covers, in the account of its scope. `None`: all of its scope.
     pub namespace: Option<NamespaceId>,
+    /// The only broker that it covers, in that namespace.
+    pub broker: Option<BrokerId>,
 }
 
 impl TokenGrant {
     /// `None` if it allows everything.
-    pub(super) fn if_limited(self) -> Option<Self> {
+    pub fn if_limited(self) -> Option<Self> {
         (self != Self::default()).then_some(self)
     }
 }
@@ -66,21 +68,30 @@ pub(super) fn create(state: &mut State, cx: Cx, token: ApiToken) -> Answer {
             return Err(Refused::invalid(format!("namespace {} belongs to another account", namespace.name)));
         }
     }
+    if token.broker().is_some() && !is_covered(state, &token) {
+        return Err(Refused::not_found("the namespace has no such broker"));
+    }
     tokens::create(state, cx, token)
 }
 
-/// Removes the API tokens that cover only this namespace.
-pub(super) fn remove_tokens_of(state: &mut State, cx: Cx, namespace: NamespaceId) {
-    let covering: Vec<_> = state.tokens().filter(|it| it.namespace() == Some(namespace)).map(|it| it.id).collect();
+/// Removes the API tokens of a namespace or broker that is deleted.
+pub(super) fn remove_tokens(state: &mut State, cx: Cx, is_affected: impl Fn(&ApiToken) -> bool) {
+    let covering: Vec<_> = state.tokens().filter(|it| is_affected(it)).map(|it| it.id).collect();
     covering.into_iter().for_each(|token| tokens::remove(state, cx, token));
 }
 
 /// Whether what an API token of a backup covers exists here.
 pub(super) fn is_covered(state: &State, token: &ApiToken) -> bool {
-    let account = match token.scope {
+    scope_exists(state, token.scope, token.grant.unwrap_or_default())
+}
+
+/// Whether the account, the namespace and the broker exist, and belong together.
+pub(super) fn scope_exists(state: &State, scope: Scope, grant: TokenGrant) -> bool {
+    let account = match scope {
         Scope::All => None,
         Scope::Account(account) if accounts::existing(state, account).is_err() => return false,
         Scope::Account(account) => Some(account),
     };
-    token.namespace().is_none_or(|id| state.namespace(id).is_some_and(|it| Some(it.account) == account))
+    grant.namespace.is_none_or(|id| state.namespace(id).is_some_and(|it| Some(it.account) == account))
+        && grant.broker.is_none_or(|id| state.broker(id).is_some_and(|it| Some(it.namespace) == grant.namespace))
 }

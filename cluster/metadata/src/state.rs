@@ -38,6 +38,7 @@ use super::pushes::Push;
 use super::recovery::Recovery;
 use super::requests::Requests;
 use super::revisions::Revision;
+use super::sso::Sso;
 use super::stored::Stored;
 use super::tokens::ApiToken;
 use super::trust::{Retiring, SealingKeyId};
@@ -82,6 +83,7 @@ pub struct State {
     pub(super) revisions: OrdMap<u64, Arc<Revision>>,
     pub(super) usage: OrdMap<UsageOwner, Arc<UsageDays>>,
     pub(super) ceilings: OrdMap<CeilingScope, Arc<Ceilings>>,
+    pub(super) sso: Sso,
     /// Only in a node's view: what the lease groups of homes have applied on that node.
     #[serde(skip)]
     pub(super) home_leases: OrdMap<CellId, Arc<State>>,

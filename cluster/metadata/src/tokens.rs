@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use rookery_base::clock::UnixMillis;
-use rookery_base::ids::{AccountId, NamespaceId, TokenId};
+use rookery_base::ids::{AccountId, BrokerId, NamespaceId, TokenId};
 use rookery_base::level::Level;
 use rookery_base::quota::Holder;
 use serde::{Deserialize, Serialize};
@@ -15,6 +15,7 @@ use super::apply::{Answer, Cx};
 use super::command::CommandBody as Body;
 use super::journal::Change;
 use super::outcome::{Created, Outcome, Refused};
+use super::provenance::{self, Provenance};
 use super::roles::TokenGrant;
 use super::shares::SharedLimit;
 use super::state::State;
@@ -62,12 +63,25 @@ pub struct ApiToken {
     pub grant: Option<TokenGrant>,
     /// When it was last used, some minutes more or less. `None`: never, or long ago by an earlier release.
     pub last_used: Option<UnixMillis>,
+    pub provenance: Provenance,
 }
 
 impl ApiToken {
     /// The namespace to which the token is limited, if any.
     pub(super) fn namespace(&self) -> Option<NamespaceId> {
         self.grant?.namespace
+    }
+
+    /// The broker to which the token is limited, if any.
+    pub(super) fn broker(&self) -> Option<BrokerId> {
+        self.grant?.broker
+    }
+
+    /// The tenant in whose share the token counts. `None` if it covers the cluster.
+    fn holder(&self) -> Option<Holder> {
+        let Scope::Account(account) = self.scope else { return None };
+        let holder = self.namespace().map_or(Holder::account(account), |it| Holder::namespace(account, it));
+        Some(self.broker().map_or(holder, |broker| holder.broker(broker)))
     }
 }
 
@@ -82,9 +96,12 @@ pub(super) fn run(state: &mut State, cx: Cx, body: &Body) -> Answer {
         Body::CreateToken { id, hash, name, scope, expires } => {
             let (name, created_on) = (name.clone(), cx.at);
             let (id, hash, scope, expires) = (*id, *hash, *scope, *expires);
-            create(state, cx, ApiToken { id, hash, name, scope, created_on, expires, grant: None, last_used: None })
+            let provenance = Provenance::default();
+            let token =
+                ApiToken { id, hash, name, scope, created_on, expires, grant: None, last_used: None, provenance };
+            create(state, cx, token)
         }
-        Body::RevokeToken { id } => revoke(state, cx, *id),
+        Body::RevokeToken { id } => provenance::revoke(state, cx, &[*id], false),
         _ => Err(Refused::invalid("not a command about API tokens")),
     }
 }
@@ -97,21 +114,17 @@ pub(super) fn create(state: &mut State, cx: Cx, token: ApiToken) -> Answer {
     if state.tokens.contains_key(&token.id) {
         return Err(Refused::exists(format!("API token {} already exists", token.id)));
     }
-    check_room(state, token.scope, token.namespace())?;
+    check_room(state, &token)?;
     let id = token.id;
     state.tokens.insert(id, Arc::new(token));
     state.note(cx.index, Change::Token(id));
     Ok(Outcome::Created(Created::Token(id)))
 }
 
-fn check_room(state: &State, scope: Scope, namespace: Option<NamespaceId>) -> Result<(), Refused> {
-    let holder = |scope, namespace: Option<NamespaceId>| match scope {
-        Scope::All => None,
-        Scope::Account(id) => Some(namespace.map_or(Holder::account(id), |it| Holder::namespace(id, it))),
-    };
+fn check_room(state: &State, token: &ApiToken) -> Result<(), Refused> {
     let (total, is_shared) = (state.tokens.len(), state.level >= Level::TENANT_SHARES);
-    if let Some(own) = holder(scope, namespace).filter(|_| is_shared) {
-        let held = state.tokens().filter_map(|it| Some((holder(it.scope, it.namespace())?, 1)));
+    if let Some(own) = token.holder().filter(|_| is_shared) {
+        let held = state.tokens().filter_map(|it| Some((it.holder()?, 1)));
         return OF_TENANTS.check_share(state, (own, 1), total, held);
     }
     let counted = || state.tokens().filter(|it| !is_shared || it.scope == Scope::All).count();
@@ -124,14 +137,6 @@ fn check_room(state: &State, scope: Scope, namespace: Option<NamespaceId>) -> Re
 /// Most API tokens of all scopes together.
 pub(super) fn most(state: &State) -> usize {
     MAX_API_TOKENS + if state.level < Level::TENANT_SHARES { 0 } else { OF_TENANTS.cluster }
-}
-
-fn revoke(state: &mut State, cx: Cx, id: TokenId) -> Answer {
-    if !state.tokens.contains_key(&id) {
-        return Err(Refused::not_found(format!("there is no API token {id}")));
-    }
-    remove(state, cx, id);
-    Ok(Outcome::Done)
 }
 
 pub(super) fn remove(state: &mut State, cx: Cx, id: TokenId) {

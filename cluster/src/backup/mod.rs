@@ -409,7 +409,8 @@ mod tests {
         use rookery_metadata::{ApiToken, Scope};
         let (id, hash, name, created_on) = (rookery_base::ids::TokenId(1), [2; 32], "t".into(), UnixMillis(3));
         let (expires, grant, last_used) = (None, None, Some(UnixMillis(4)));
-        let token = ApiToken { id, hash, name, scope: Scope::All, created_on, expires, grant, last_used };
+        let provenance = Default::default();
+        let token = ApiToken { id, hash, name, scope: Scope::All, created_on, expires, grant, last_used, provenance };
         let item = Item::Metadata(Entry::Token(token));
         assert_eq!((item.encode()[0], Item::decode(&item.encode())), (METADATA, Some(item)));
     }

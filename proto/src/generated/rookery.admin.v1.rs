@@ -819,6 +819,18 @@ pub struct ApiToken {
     /// When it was last used, to about ten minutes; absent: never since the cluster remembers it.
     #[prost(string, optional, tag = "8")]
     pub last_used_on: ::core::option::Option<::prost::alloc::string::String>,
+    /// Name of the only broker that it covers, in `namespace`; empty: all of them.
+    #[prost(string, tag = "9")]
+    pub broker: ::prost::alloc::string::String,
+    /// Who created it, as the audit log names them; empty: the cluster itself, or a release before 0.3.0.
+    #[prost(string, tag = "10")]
+    pub created_by: ::prost::alloc::string::String,
+    /// ID of the token that created it. If that was revoked, of the nearest remaining token in the chain of creators.
+    #[prost(string, tag = "11")]
+    pub parent: ::prost::alloc::string::String,
+    /// It was created by a sign-in or for a console link, and its holder can end it by signing out.
+    #[prost(bool, tag = "12")]
+    pub session: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreateTokenRequest {
@@ -838,6 +850,9 @@ pub struct CreateTokenRequest {
     /// Name or ID of the only namespace that it will cover.
     #[prost(string, tag = "5")]
     pub namespace: ::prost::alloc::string::String,
+    /// Name or ID of the only broker that it will cover. Needs `namespace`.
+    #[prost(string, tag = "6")]
+    pub broker: ::prost::alloc::string::String,
     #[prost(string, tag = "15")]
     pub request_id: ::prost::alloc::string::String,
 }
@@ -871,9 +886,12 @@ pub struct ListTokensReply {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RevokeTokenRequest {
-    /// ID of the token, or its name if no other token has the same.
+    /// ID of the token, or its name if no other token has the same. The name of a person means all their sessions.
     #[prost(string, tag = "1")]
     pub token: ::prost::alloc::string::String,
+    /// Also revokes the tokens that it created, directly or through others. For a session, that always happens.
+    #[prost(bool, tag = "2")]
+    pub cascade: bool,
     #[prost(string, tag = "15")]
     pub request_id: ::prost::alloc::string::String,
 }
@@ -882,7 +900,143 @@ pub struct RevokeTokenReply {
     /// The same as in ListTokensReply.
     #[prost(string, tag = "1")]
     pub warning: ::prost::alloc::string::String,
+    /// The names of the revoked tokens; empty in the reply to a retry.
+    #[prost(string, repeated, tag = "2")]
+    pub revoked: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SsoSettings {
+    /// Empty: single sign-on is off.
+    #[prost(string, tag = "1")]
+    pub issuer: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub client_id: ::prost::alloc::string::String,
+    #[prost(bool, tag = "3")]
+    pub has_client_secret: bool,
+    /// The OAuth scopes that a sign-in requests.
+    #[prost(string, repeated, tag = "4")]
+    pub oauth_scopes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The claim that lists a person's groups.
+    #[prost(string, tag = "5")]
+    pub groups_claim: ::prost::alloc::string::String,
+    /// The lifetime of a session, seconds.
+    #[prost(uint64, tag = "6")]
+    pub session_s: u64,
+    #[prost(message, repeated, tag = "7")]
+    pub roles: ::prost::alloc::vec::Vec<GroupRole>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GroupRole {
+    #[prost(string, tag = "1")]
+    pub group: ::prost::alloc::string::String,
+    /// `admin`, `user` or `viewer`.
+    #[prost(string, tag = "2")]
+    pub role: ::prost::alloc::string::String,
+    /// `*` for the cluster, `account:ID`, `NAMESPACE` or `NAMESPACE/BROKER`.
+    #[prost(string, tag = "3")]
+    pub scope: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DescribeSsoRequest {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetSsoProviderRequest {
+    /// The URL below which the provider has `/.well-known/openid-configuration`.
+    #[prost(string, tag = "1")]
+    pub issuer: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub client_id: ::prost::alloc::string::String,
+    /// Empty for a public client.
+    #[prost(string, tag = "3")]
+    pub client_secret: ::prost::alloc::string::String,
+    /// The OAuth scopes to request besides `openid`. Empty: those of `email`, `profile` and `groups` that the provider lists.
+    #[prost(string, repeated, tag = "4")]
+    pub oauth_scopes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The claim that lists a person's groups; dots lead into objects. Empty: `groups`.
+    #[prost(string, tag = "5")]
+    pub groups_claim: ::prost::alloc::string::String,
+    /// The lifetime of a session, seconds: one minute to 30 days. Absent: 8 hours.
+    #[prost(uint64, optional, tag = "6")]
+    pub session_s: ::core::option::Option<u64>,
+    #[prost(string, tag = "15")]
+    pub request_id: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveSsoProviderRequest {
+    #[prost(string, tag = "15")]
+    pub request_id: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GroupRoleRequest {
+    /// As the provider writes it.
+    #[prost(string, tag = "1")]
+    pub group: ::prost::alloc::string::String,
+    /// `admin`, `user` or `viewer`. Only for Grant.
+    #[prost(string, tag = "2")]
+    pub role: ::prost::alloc::string::String,
+    /// `*` for the cluster, `account:ID`, `NAMESPACE` or `NAMESPACE/BROKER`.
+    #[prost(string, tag = "3")]
+    pub scope: ::prost::alloc::string::String,
+    #[prost(string, tag = "15")]
+    pub request_id: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SignInOptionsRequest {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SignInOptions {
+    /// Empty: single sign-on is off.
+    #[prost(string, tag = "1")]
+    pub issuer: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BeginSignInRequest {
+    /// Where the provider sends the browser afterwards. It must be registered there.
+    #[prost(string, tag = "1")]
+    pub redirect_uri: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BeginSignInReply {
+    #[prost(string, tag = "1")]
+    pub url: ::prost::alloc::string::String,
+    /// Accept only a redirect that has this `state`.
+    #[prost(string, tag = "2")]
+    pub state: ::prost::alloc::string::String,
+    /// For Finish. Secret.
+    #[prost(string, tag = "3")]
+    pub verifier: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FinishSignInRequest {
+    /// The `code` of the redirect.
+    #[prost(string, tag = "1")]
+    pub code: ::prost::alloc::string::String,
+    /// From Begin.
+    #[prost(string, tag = "2")]
+    pub verifier: ::prost::alloc::string::String,
+    /// The same as for Begin.
+    #[prost(string, tag = "3")]
+    pub redirect_uri: ::prost::alloc::string::String,
+    /// Instead of these three: an ID token that the provider issued for the cluster's client ID.
+    #[prost(string, tag = "4")]
+    pub id_token: ::prost::alloc::string::String,
+    /// Which of the person's roles the session has, by its scope. Empty: the one with the widest scope.
+    #[prost(string, tag = "5")]
+    pub scope: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FinishSignInReply {
+    #[prost(message, optional, tag = "1")]
+    pub token: ::core::option::Option<ApiToken>,
+    /// The text to send as `Bearer`. Secret.
+    #[prost(string, tag = "2")]
+    pub secret: ::prost::alloc::string::String,
+    /// The person's highest role for each scope. The session has the first.
+    #[prost(message, repeated, tag = "3")]
+    pub roles: ::prost::alloc::vec::Vec<GroupRole>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SignOutRequest {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SignOutReply {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BackupRequest {
     /// 32 random bytes, the same for all parts. They encrypt the brokers' private keys in the backup (AES-256). Secret.
@@ -1556,6 +1710,12 @@ pub struct AuditRecord {
     /// The ID of what was created.
     #[prost(string, tag = "12")]
     pub created: ::prost::alloc::string::String,
+    /// The `iss` claim of the person, if they signed in by OpenID Connect.
+    #[prost(string, tag = "13")]
+    pub oidc_issuer: ::prost::alloc::string::String,
+    /// Their `sub` claim.
+    #[prost(string, tag = "14")]
+    pub oidc_subject: ::prost::alloc::string::String,
 }
 /// All fields are empty if the broker accepts only what the cluster issued.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2626,6 +2786,9 @@ pub struct User {
     /// Its own topics, which come before those of every user. A user with neither may use all topics.
     #[prost(message, optional, tag = "3")]
     pub topics: ::core::option::Option<Topics>,
+    /// The rounds of its hash, if that is PBKDF2.
+    #[prost(uint32, optional, tag = "4")]
+    pub rounds: ::core::option::Option<u32>,
 }
 /// A user without password and hash can log in only with a certificate.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2783,6 +2946,12 @@ pub struct BrokerAccess {
     /// Its certificate revocation lists.
     #[prost(message, repeated, tag = "11")]
     pub crls: ::prost::alloc::vec::Vec<Crl>,
+    /// Rounds of PBKDF2-SHA256 for new passwords of users.
+    #[prost(uint32, tag = "12")]
+    pub password_rounds: u32,
+    /// A weaker hash is replaced when its user logs in.
+    #[prost(bool, tag = "13")]
+    pub upgrade_hashes: bool,
 }
 /// A certificate revocation list.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2862,6 +3031,12 @@ pub struct UpdateAccessRequest {
     pub forbidden: ::prost::alloc::string::String,
     #[prost(string, tag = "15")]
     pub request_id: ::prost::alloc::string::String,
+    /// Rounds of PBKDF2-SHA256 for new passwords of users: 1,000 to 600,000.
+    #[prost(uint32, optional, tag = "16")]
+    pub password_rounds: ::core::option::Option<u32>,
+    /// A weaker hash is replaced when its user logs in.
+    #[prost(bool, optional, tag = "17")]
+    pub upgrade_hashes: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AddCrlRequest {
@@ -3361,11 +3536,15 @@ pub struct HookActivity {
     #[prost(string, optional, tag = "4")]
     pub last_error_on: ::core::option::Option<::prost::alloc::string::String>,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreateConsoleLinkRequest {
     /// How long the link works, seconds: at most one day. Absent: five minutes.
     #[prost(uint64, optional, tag = "1")]
     pub expiration: ::core::option::Option<u64>,
+    /// The person who will use the link. They get a session with this name instead of the caller's token. Needs the role
+    /// `admin`.
+    #[prost(string, tag = "2")]
+    pub person: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConsoleLink {
@@ -7011,6 +7190,1112 @@ pub mod tokens_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "rookery.admin.v1.Tokens";
     impl<T> tonic::server::NamedService for TokensServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Generated client implementations.
+pub mod sso_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Single sign-on for administrators, by OpenID Connect (docs/guides/sso.md). Only for administrators of the cluster.
+    #[derive(Debug, Clone)]
+    pub struct SsoClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl SsoClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> SsoClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> SsoClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            SsoClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Shows the provider, and the roles of groups.
+        pub async fn describe(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DescribeSsoRequest>,
+        ) -> std::result::Result<tonic::Response<super::SsoSettings>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.Sso/Describe",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.Sso", "Describe"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Sets the provider, after reading its discovery document and its keys. Another issuer, client ID or groups claim ends
+        /// all sessions.
+        pub async fn set_provider(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetSsoProviderRequest>,
+        ) -> std::result::Result<tonic::Response<super::SsoSettings>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.Sso/SetProvider",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.Sso", "SetProvider"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Turns single sign-on off, and ends its sessions. The roles of groups stay.
+        pub async fn remove_provider(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RemoveSsoProviderRequest>,
+        ) -> std::result::Result<tonic::Response<super::SsoSettings>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.Sso/RemoveProvider",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.Sso", "RemoveProvider"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Gives a group a role. It replaces the group's role for the same scope.
+        pub async fn grant(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GroupRoleRequest>,
+        ) -> std::result::Result<tonic::Response<super::SsoSettings>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.Sso/Grant",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.Sso", "Grant"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Takes a group's role for one scope away, and ends the sessions that have it.
+        pub async fn revoke(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GroupRoleRequest>,
+        ) -> std::result::Result<tonic::Response<super::SsoSettings>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.Sso/Revoke",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.Sso", "Revoke"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod sso_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with SsoServer.
+    #[async_trait]
+    pub trait Sso: std::marker::Send + std::marker::Sync + 'static {
+        /// Shows the provider, and the roles of groups.
+        async fn describe(
+            &self,
+            request: tonic::Request<super::DescribeSsoRequest>,
+        ) -> std::result::Result<tonic::Response<super::SsoSettings>, tonic::Status>;
+        /// Sets the provider, after reading its discovery document and its keys. Another issuer, client ID or groups claim ends
+        /// all sessions.
+        async fn set_provider(
+            &self,
+            request: tonic::Request<super::SetSsoProviderRequest>,
+        ) -> std::result::Result<tonic::Response<super::SsoSettings>, tonic::Status>;
+        /// Turns single sign-on off, and ends its sessions. The roles of groups stay.
+        async fn remove_provider(
+            &self,
+            request: tonic::Request<super::RemoveSsoProviderRequest>,
+        ) -> std::result::Result<tonic::Response<super::SsoSettings>, tonic::Status>;
+        /// Gives a group a role. It replaces the group's role for the same scope.
+        async fn grant(
+            &self,
+            request: tonic::Request<super::GroupRoleRequest>,
+        ) -> std::result::Result<tonic::Response<super::SsoSettings>, tonic::Status>;
+        /// Takes a group's role for one scope away, and ends the sessions that have it.
+        async fn revoke(
+            &self,
+            request: tonic::Request<super::GroupRoleRequest>,
+        ) -> std::result::Result<tonic::Response<super::SsoSettings>, tonic::Status>;
+    }
+    /// Single sign-on for administrators, by OpenID Connect (docs/guides/sso.md). Only for administrators of the cluster.
+    #[derive(Debug)]
+    pub struct SsoServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> SsoServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for SsoServer<T>
+    where
+        T: Sso,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/rookery.admin.v1.Sso/Describe" => {
+                    #[allow(non_camel_case_types)]
+                    struct DescribeSvc<T: Sso>(pub Arc<T>);
+                    impl<T: Sso> tonic::server::UnaryService<super::DescribeSsoRequest>
+                    for DescribeSvc<T> {
+                        type Response = super::SsoSettings;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DescribeSsoRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Sso>::describe(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DescribeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/rookery.admin.v1.Sso/SetProvider" => {
+                    #[allow(non_camel_case_types)]
+                    struct SetProviderSvc<T: Sso>(pub Arc<T>);
+                    impl<
+                        T: Sso,
+                    > tonic::server::UnaryService<super::SetSsoProviderRequest>
+                    for SetProviderSvc<T> {
+                        type Response = super::SsoSettings;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SetSsoProviderRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Sso>::set_provider(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SetProviderSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/rookery.admin.v1.Sso/RemoveProvider" => {
+                    #[allow(non_camel_case_types)]
+                    struct RemoveProviderSvc<T: Sso>(pub Arc<T>);
+                    impl<
+                        T: Sso,
+                    > tonic::server::UnaryService<super::RemoveSsoProviderRequest>
+                    for RemoveProviderSvc<T> {
+                        type Response = super::SsoSettings;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RemoveSsoProviderRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Sso>::remove_provider(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RemoveProviderSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/rookery.admin.v1.Sso/Grant" => {
+                    #[allow(non_camel_case_types)]
+                    struct GrantSvc<T: Sso>(pub Arc<T>);
+                    impl<T: Sso> tonic::server::UnaryService<super::GroupRoleRequest>
+                    for GrantSvc<T> {
+                        type Response = super::SsoSettings;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GroupRoleRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Sso>::grant(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GrantSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/rookery.admin.v1.Sso/Revoke" => {
+                    #[allow(non_camel_case_types)]
+                    struct RevokeSvc<T: Sso>(pub Arc<T>);
+                    impl<T: Sso> tonic::server::UnaryService<super::GroupRoleRequest>
+                    for RevokeSvc<T> {
+                        type Response = super::SsoSettings;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GroupRoleRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Sso>::revoke(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RevokeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for SsoServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "rookery.admin.v1.Sso";
+    impl<T> tonic::server::NamedService for SsoServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Generated client implementations.
+pub mod sign_in_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Signs people in with the authorization code flow and PKCE. Each call may go to another node. Only SignOut needs an API
+    /// token.
+    #[derive(Debug, Clone)]
+    pub struct SignInClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl SignInClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> SignInClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> SignInClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            SignInClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Says whether single sign-on is on.
+        pub async fn options(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SignInOptionsRequest>,
+        ) -> std::result::Result<tonic::Response<super::SignInOptions>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.SignIn/Options",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.SignIn", "Options"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns the provider's URL for the browser.
+        pub async fn begin(
+            &mut self,
+            request: impl tonic::IntoRequest<super::BeginSignInRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::BeginSignInReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.SignIn/Begin",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.SignIn", "Begin"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Exchanges an authorization code or an ID token for a session, which is an API token.
+        pub async fn finish(
+            &mut self,
+            request: impl tonic::IntoRequest<super::FinishSignInRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::FinishSignInReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.SignIn/Finish",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.SignIn", "Finish"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Ends the caller's session.
+        pub async fn sign_out(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SignOutRequest>,
+        ) -> std::result::Result<tonic::Response<super::SignOutReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.SignIn/SignOut",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.SignIn", "SignOut"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod sign_in_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with SignInServer.
+    #[async_trait]
+    pub trait SignIn: std::marker::Send + std::marker::Sync + 'static {
+        /// Says whether single sign-on is on.
+        async fn options(
+            &self,
+            request: tonic::Request<super::SignInOptionsRequest>,
+        ) -> std::result::Result<tonic::Response<super::SignInOptions>, tonic::Status>;
+        /// Returns the provider's URL for the browser.
+        async fn begin(
+            &self,
+            request: tonic::Request<super::BeginSignInRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::BeginSignInReply>,
+            tonic::Status,
+        >;
+        /// Exchanges an authorization code or an ID token for a session, which is an API token.
+        async fn finish(
+            &self,
+            request: tonic::Request<super::FinishSignInRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::FinishSignInReply>,
+            tonic::Status,
+        >;
+        /// Ends the caller's session.
+        async fn sign_out(
+            &self,
+            request: tonic::Request<super::SignOutRequest>,
+        ) -> std::result::Result<tonic::Response<super::SignOutReply>, tonic::Status>;
+    }
+    /// Signs people in with the authorization code flow and PKCE. Each call may go to another node. Only SignOut needs an API
+    /// token.
+    #[derive(Debug)]
+    pub struct SignInServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> SignInServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for SignInServer<T>
+    where
+        T: SignIn,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/rookery.admin.v1.SignIn/Options" => {
+                    #[allow(non_camel_case_types)]
+                    struct OptionsSvc<T: SignIn>(pub Arc<T>);
+                    impl<
+                        T: SignIn,
+                    > tonic::server::UnaryService<super::SignInOptionsRequest>
+                    for OptionsSvc<T> {
+                        type Response = super::SignInOptions;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SignInOptionsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as SignIn>::options(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = OptionsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/rookery.admin.v1.SignIn/Begin" => {
+                    #[allow(non_camel_case_types)]
+                    struct BeginSvc<T: SignIn>(pub Arc<T>);
+                    impl<
+                        T: SignIn,
+                    > tonic::server::UnaryService<super::BeginSignInRequest>
+                    for BeginSvc<T> {
+                        type Response = super::BeginSignInReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::BeginSignInRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as SignIn>::begin(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = BeginSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/rookery.admin.v1.SignIn/Finish" => {
+                    #[allow(non_camel_case_types)]
+                    struct FinishSvc<T: SignIn>(pub Arc<T>);
+                    impl<
+                        T: SignIn,
+                    > tonic::server::UnaryService<super::FinishSignInRequest>
+                    for FinishSvc<T> {
+                        type Response = super::FinishSignInReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::FinishSignInRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as SignIn>::finish(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = FinishSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/rookery.admin.v1.SignIn/SignOut" => {
+                    #[allow(non_camel_case_types)]
+                    struct SignOutSvc<T: SignIn>(pub Arc<T>);
+                    impl<T: SignIn> tonic::server::UnaryService<super::SignOutRequest>
+                    for SignOutSvc<T> {
+                        type Response = super::SignOutReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SignOutRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as SignIn>::sign_out(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SignOutSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for SignInServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "rookery.admin.v1.SignIn";
+    impl<T> tonic::server::NamedService for SignInServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
@@ -16757,7 +18042,7 @@ pub mod console_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Makes a link that signs in with the caller's API token. The link has an encrypted code instead of the token.
+        /// Makes a link that signs in with the caller's rights. The link has an encrypted code instead of the token.
         pub async fn create_link(
             &mut self,
             request: impl tonic::IntoRequest<super::CreateConsoleLinkRequest>,
@@ -16794,7 +18079,7 @@ pub mod console_server {
     /// Generated trait containing gRPC methods that should be implemented for use with ConsoleServer.
     #[async_trait]
     pub trait Console: std::marker::Send + std::marker::Sync + 'static {
-        /// Makes a link that signs in with the caller's API token. The link has an encrypted code instead of the token.
+        /// Makes a link that signs in with the caller's rights. The link has an encrypted code instead of the token.
         async fn create_link(
             &self,
             request: tonic::Request<super::CreateConsoleLinkRequest>,

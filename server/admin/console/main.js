@@ -5,6 +5,7 @@ import { auditPage } from "./admin/audit.js";
 import { orBacklog } from "./admin/backlog.js";
 import { ingestsPage, linksPage, pushPage, queuesPage } from "./admin/delivery.js";
 import { hookPage, hubsPage } from "./admin/hooks.js";
+import { ssoPage } from "./admin/sso.js";
 import { brokersPage, limitsPage, namespacesPage } from "./admin/tenants.js";
 import { INVALID_TOKEN, Refusal, call, connection, discover } from "./api.js";
 import { clientsPage } from "./clients/page.js";
@@ -14,10 +15,11 @@ import { clusterPage } from "./cluster/page.js";
 import { h, replace, update } from "./dom.js";
 import { capital, reason } from "./format.js";
 import { pause } from "./poll.js";
-import { chooseScope, coversCluster, href, keepScope, may, me, resume, signIn, signOut } from "./session.js";
+import { chooseScope, coversCluster, coversNamespace, href, keepScope, may, me, resume, signOut } from "./session.js";
+import { signInPage, signedInAs } from "./sign_in.js";
 import { topicsPage } from "./topics/page.js";
 import { tryPage } from "./try/page.js";
-import { button, card, form, input, labelled, muted, notice, row, select, submit } from "./widgets.js";
+import { button, labelled, notice, select } from "./widgets.js";
 
 /** @import {Child} from "./dom.js" */
 /** @import {Scope, Visit} from "./session.js" */
@@ -26,7 +28,7 @@ import { button, card, form, input, labelled, muted, notice, row, select, submit
 /** @type {Record<string, Record<string, Page>>} */
 const MENU = {
   "": {
-    login: { title: "Sign in", render: signInPage, offered: () => !me },
+    login: { title: "Sign in", render: () => signInPage(signedIn), offered: () => !me },
     cluster: { title: "Cluster", render: clusterPage, offered: coversCluster },
     topics: { title: "Topics", render: topicsPage, needs: "broker" },
     clients: { title: "Clients", render: orBacklog(clientsPage), needs: "broker" },
@@ -45,10 +47,11 @@ const MENU = {
     ingests: { title: "Ingests", render: ingestsPage, needs: "broker" },
   },
   Administration: {
-    namespaces: { title: "Namespaces", render: namespacesPage, needs: "account" },
+    namespaces: { title: "Namespaces", render: namespacesPage, needs: "account", offered: coversNamespace },
     brokers: { title: "Brokers", render: brokersPage, needs: "namespace" },
-    hubs: { title: "Hubs", render: hubsPage, needs: "namespace" },
+    hubs: { title: "Hubs", render: hubsPage, needs: "namespace", offered: coversNamespace },
     tokens: { title: "API tokens", render: tokensPage, offered: () => may("admin") },
+    sso: { title: "Single sign-on", render: ssoPage, offered: () => may("admin") && coversCluster() },
     audit: { title: "Audit log", render: auditPage, offered: () => may("admin") },
   },
 };
@@ -66,20 +69,9 @@ let leaving = new AbortController();
 /** @param {Record<string, Page>} pages */
 const offered = (pages) => Object.entries(pages).filter(([, page]) => page.offered?.() ?? me);
 
-function signInPage() {
-  const token = input({ type: "password", required: true });
-  async function enter() {
-    await signIn(token.value.trim());
-    update(banner);
-    await show();
-  }
-  const hint = "Or run `rookery console`, which prints a link that signs you in.";
-  const other = muted("With only a client's credential, you can ", h("a", { href: href("try") }, "try a client"), ".");
-  return h(
-    "div",
-    { class: "narrow" },
-    card("Welcome to Rookery", [], form(enter, labelled("API token", token, hint), row(submit("Sign in"))), other),
-  );
+function signedIn() {
+  update(banner);
+  return show();
 }
 
 /** @param {string} current */
@@ -90,11 +82,7 @@ function showMenu(current) {
     );
     return links.length > 0 && [group && h("p", {}, group), links];
   });
-  update(
-    menu,
-    groups,
-    me && h("footer", {}, h("div", {}, me.name, h("small", {}, me.role)), button("Sign out", signOut)),
-  );
+  update(menu, groups, signedInAs());
 }
 
 /** @param {string} id @param {keyof Scope} needs @param {Awaited<ReturnType<typeof chooseScope>>} found */

@@ -2,7 +2,7 @@
 
 import { call, connection, redeem } from "./api.js";
 
-/** @import {Token} from "./operations" */
+/** @import {GroupRole, Token} from "./operations" */
 /** @typedef {{account: string, namespace: string, broker: string, brokerId?: string}} Scope */
 /** @typedef {{scope: Scope, query: URLSearchParams, signal: AbortSignal}} Visit `signal` fires when the user leaves. */
 
@@ -19,6 +19,7 @@ let chosen = { account: "", namespace: "", broker: "" };
  */
 export const may = (role) => ROLES.indexOf(me?.role ?? "") >= ROLES.indexOf(role);
 export const coversCluster = () => me?.account === null && me.namespace === null;
+export const coversNamespace = () => me?.broker === null;
 
 /** @param {string} token */
 export async function signIn(token) {
@@ -29,17 +30,61 @@ export async function signIn(token) {
 }
 
 /**
- * Signs in with the code of a link, or else as before the page was reloaded.
+ * Sends the browser to the provider. This tab keeps what finishes the sign-in, so the browser may return to any node.
+ * @param {string} scope Chooses one of the person's roles. Empty: the widest.
+ */
+export async function goToProvider(scope = "") {
+  const redirect_uri = new URL(".", location.href).href;
+  const { url, state, verifier } = await call("beginSignIn", { redirect_uri });
+  const page = scope ? "" : location.hash;
+  sessionStorage.setItem("signIn", JSON.stringify({ state, page, request: { verifier, redirect_uri, scope } }));
+  location.assign(url);
+}
+
+/** @param {URLSearchParams} response The query of the provider's redirect. */
+async function returnFromProvider(response) {
+  const begun = JSON.parse(sessionStorage.getItem("signIn") ?? "{}");
+  sessionStorage.removeItem("signIn");
+  history.replaceState(null, "", location.pathname + (begun.page ?? ""));
+  // Otherwise a link could sign this browser in as somebody else.
+  if (begun.state !== response.get("state")) throw new Error("this tab has not begun that sign-in: try again");
+  const code = response.get("code");
+  if (!code) {
+    throw new Error(`the provider refused the sign-in: ${response.get("error_description") ?? response.get("error")}`);
+  }
+  const { token, roles } = await call("finishSignIn", { ...begun.request, code });
+  sessionStorage.setItem("roles", JSON.stringify(roles));
+  await signIn(token);
+}
+
+/**
+ * The roles of a person who has signed in at the provider in this tab. The session has the first.
+ * @returns {GroupRole[]}
+ */
+export const ownRoles = () => JSON.parse(sessionStorage.getItem("roles") ?? "[]");
+
+/**
+ * Signs in with the provider's redirect or the code of a link, or else as before the page was reloaded.
  * @param {string | undefined} code
  */
 export async function resume(code) {
+  const response = new URLSearchParams(location.search);
+  if (response.has("state")) return returnFromProvider(response);
+  if (code) sessionStorage.clear();
   const token = code ? await redeem(code) : sessionStorage.getItem("token");
   if (token) await signIn(token);
 }
 
-export function signOut() {
+/** Forgets the token, and ends it if it is a session. If the cluster cannot do that now, the session just expires. */
+export async function endSession() {
   sessionStorage.clear();
-  if (connection.origin === location.origin) location.reload();
+  if (me?.session) await call("signOut", {}).catch(() => undefined);
+  me = undefined;
+}
+
+export async function signOut() {
+  await endSession();
+  if (location.href.startsWith(`${connection.origin}/`)) location.reload();
   else location.replace(`${connection.origin}/console/`);
 }
 

@@ -10,3 +10,5 @@ pub mod outbound;
 pub mod read_buffer;
 pub mod refusals;
 pub mod revocation_lists;
+pub mod sso;
+pub mod throttle;

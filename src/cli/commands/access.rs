@@ -1,14 +1,16 @@
 //! `rookery broker access`, `anonymous`, `certificates` and `crl`.
 
+use std::num::NonZeroU32;
 use std::path::Path;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use clap::{Args, Subcommand};
+use rookery_edge::auth::DEFAULT_ROUNDS;
 use rookery_proto::admin::access_client::AccessClient;
 use rookery_proto::admin::{AddCrlRequest, DescribeAccessRequest, RemoveCrlRequest, Topics, UpdateAccessRequest};
 use rookery_telemetry::tell;
 
-use crate::cli::args::WhichBroker;
+use crate::cli::args::{Of, WhichBroker};
 use crate::cli::connect::{Api, call, read_file, request_id};
 use crate::cli::{Failure, output};
 
@@ -53,6 +55,12 @@ pub enum AccessCommand {
         /// Let one identity take over and resume the sessions of another.
         #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
         share_sessions: Option<bool>,
+        /// Rounds of PBKDF2-SHA256 for new passwords of users: 1000 to 600000. More rounds slow down each first login.
+        #[arg(long, value_name = "N")]
+        password_rounds: Option<u32>,
+        /// Replace a weaker password hash when its user logs in.
+        #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+        upgrade_hashes: Option<bool>,
     },
     /// Allow anonymous clients on some topics. Without options: show what is set.
     Anonymous {
@@ -105,10 +113,20 @@ pub enum AccessCommand {
 pub fn run(api: &Api, command: AccessCommand) -> Result<(), Failure> {
     let mut change = UpdateAccessRequest::default();
     let (which, shown): (_, &[&str]) = match command {
-        AccessCommand::Access { which, topics, no_filters, forbidden, share_sessions } => {
+        AccessCommand::Access {
+            which,
+            topics,
+            no_filters,
+            forbidden,
+            share_sessions,
+            password_rounds,
+            upgrade_hashes,
+        } => {
+            change.password_rounds = password_rounds;
+            change.upgrade_hashes = upgrade_hashes;
             (change.user_topics, change.no_user_topics) = (topics.message(), no_filters);
             (change.forbidden, change.share_sessions) = (forbidden.unwrap_or_default(), share_sessions);
-            (which, &["users", "user_topics", "forbidden", "share_sessions"])
+            (which, &["users", "user_topics", "forbidden", "share_sessions", "password_rounds", "upgrade_hashes"])
         }
         AccessCommand::Anonymous { which, topics, any_name, off } => {
             (change.anonymous_topics, change.no_anonymous_topics) = (topics.message(), off);
@@ -138,6 +156,12 @@ pub fn run(api: &Api, command: AccessCommand) -> Result<(), Failure> {
     };
     output::object(api.output, shown, &found);
     Ok(())
+}
+
+/// The rounds with which an import must hash plain passwords. A node of 0.2.0 names none.
+pub fn password_rounds(api: &Api, of: &Of) -> Result<NonZeroU32, Failure> {
+    let message = DescribeAccessRequest { namespace: of.namespace.clone(), broker: of.broker.clone() };
+    Ok(NonZeroU32::new(call!(api, AccessClient.describe(message))?.password_rounds).unwrap_or(DEFAULT_ROUNDS))
 }
 
 fn crl(api: &Api, which: WhichBroker, add: Option<String>, remove: Option<String>) -> Result<(), Failure> {

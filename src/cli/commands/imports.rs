@@ -16,6 +16,7 @@ mod rights;
 #[cfg(test)]
 mod tests;
 
+use std::num::NonZeroU32;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
@@ -68,6 +69,9 @@ pub struct Choices {
     /// Also import the passwords that are not hashed. mosquitto refuses their users.
     #[arg(long)]
     plain_passwords: bool,
+    /// The broker's setting for hashing them.
+    #[arg(skip)]
+    password_rounds: Option<NonZeroU32>,
     /// Import without this option or plugin, even if clients gain rights; may be repeated.
     #[arg(long, value_name = "NAME")]
     ignore: Vec<String>,
@@ -87,10 +91,13 @@ pub enum OtherUsers {
 }
 
 pub fn run(options: &ApiOptions, command: ImportCommand) -> Result<(), Failure> {
-    let ImportCommand::Mosquitto { file, of, choices, root, other_users, dry_run } = command;
+    let ImportCommand::Mosquitto { file, of, mut choices, root, other_users, dry_run } = command;
     let refuse = |why: String| Failure::usage(format!("{}; nothing was imported", plain(&why)));
     let setup = Setup::new(&file, root).map_err(refuse)?;
     let name = file.file_name().unwrap_or_default().to_string_lossy();
+    if choices.plain_passwords && !dry_run {
+        choices.password_rounds = Some(super::access::password_rounds(&Api::find(options)?, &of)?);
+    }
     let mut plan = Plan::read(&setup, &name, &choices).map_err(refuse)?;
     let broker = format!("{}.{}", of.broker, of.namespace);
     plan.needs.push(if choices.listener.is_empty() {

@@ -9,6 +9,7 @@ use clap::{ArgGroup, Args, Subcommand};
 use prost::Message as _;
 use rookery_admin::resources::users::actions::USERS_PER_CALL;
 use rookery_base::plain::plain;
+use rookery_edge::auth::DEFAULT_ROUNDS;
 use rookery_proto::admin::users_client::UsersClient as Users;
 use rookery_proto::admin::{
     CreateUserRequest, ImportUsersRequest, ImportedUser, ListUsersRequest, UpdateUserRequest, UserRequest,
@@ -18,7 +19,7 @@ use serde_json::json;
 use self::csv::{Hashing, read_users};
 use crate::cli::Failure;
 use crate::cli::args::Of;
-use crate::cli::commands::access::TopicFlags;
+use crate::cli::commands::access::{TopicFlags, password_rounds};
 use crate::cli::connect::{Api, call, read_file, request_id};
 use crate::cli::output::{self, Output};
 use crate::cli::pages::{Paging, read_pages};
@@ -142,7 +143,8 @@ pub fn run(api: &Api, command: UserCommand) -> Result<(), Failure> {
         UserCommand::Import { file, of, hashing, topics, dry_run } => {
             let refuse = |why: String| Failure::usage(format!("{}: {why}; nothing was imported", file.display()));
             let bytes = std::fs::read(&file).map_err(|error| refuse(error.to_string()))?;
-            let users = read_users(&bytes, &hashing, topics.message().as_ref()).map_err(refuse)?;
+            let rounds = if dry_run { DEFAULT_ROUNDS } else { password_rounds(api, &of)? };
+            let users = read_users(&bytes, &hashing, rounds, topics.message().as_ref()).map_err(refuse)?;
             if !dry_run {
                 import(api, &of, &users, true)?;
             }

@@ -52,7 +52,7 @@ pub(in crate::cli) fn failure(status: &Status) -> Failure {
     let what = status.message();
     match status.code() {
         Code::Unauthenticated => Failure::refused(what).hint(
-            "check --api-token-file or ROOKERY_API_TOKEN. On a node's machine, --data-dir DIR needs no token: \
+            "check --api-token-file or ROOKERY_API_TOKEN, or run `rookery login`. On a node's machine, --data-dir DIR needs no token: \
                  `rookery token create NAME --data-dir DIR` makes a new one",
         ),
         Code::PermissionDenied => Failure::refused(what).hint("use an API token that allows it"),

@@ -50,6 +50,9 @@ pub(in crate::cli) struct Context {
     /// The namespace for commands that are given none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub namespace: Option<String>,
+    /// The API token from `rookery login`. It is used instead of the other two. Secret.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub session: Option<String>,
 }
 
 /// Where the file is; `None` if the user has no home folder. `env` reads a variable.
@@ -81,7 +84,9 @@ impl Contexts {
         let contexts = Self::parse(&text).map_err(|(line, why)| {
             Failure::usage(format!("{}:{line}: {why}", file.display())).hint("correct the file, or remove it")
         })?;
-        if mode & 0o077 != 0 && contexts.context.values().any(|context| context.token.is_some()) {
+        if mode & 0o077 != 0
+            && contexts.context.values().any(|context| context.token.is_some() || context.session.is_some())
+        {
             let file = file.display();
             WARNING.call_once(|| {
                 tell(&format!("warning: other users can read the API tokens in {file}: chmod 600 {file}"))

@@ -2,6 +2,7 @@
 
 mod certificates;
 mod mosquitto;
+mod passwords;
 mod seeded;
 mod servers;
 mod shares;

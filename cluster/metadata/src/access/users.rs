@@ -98,6 +98,16 @@ impl BrokerAccess {
         Ok(old.is_some() || self.rules.certificates_are_users)
     }
 
+    pub(super) fn rehash(&mut self, name: &str, old: &str, new: Arc<str>) -> Result<(), Refused> {
+        User::new(Some(new.clone()), None).check(name)?;
+        let Some((user, _)) = self.users.get_mut(name).filter(|(user, _)| user.hash.as_deref() == Some(old)) else {
+            return Err(Refused::precondition("the user's hash was changed meanwhile"));
+        };
+        self.user_bytes = self.user_bytes.saturating_add(new.len()).saturating_sub(old.len());
+        user.hash = Some(new);
+        Ok(())
+    }
+
     pub(super) fn delete_user(&mut self, name: Arc<str>, level: Level) -> Result<(), Refused> {
         self.existing_user(&name)?;
         if self.rules.certificates_are_users && level >= Level::EXACT_ACCESS {

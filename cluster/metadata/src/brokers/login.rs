@@ -157,7 +157,7 @@ impl LoginRules {
 }
 
 /// Checks the size of a key set. An issuer that withdraws its last key has an empty one.
-fn check_keys(keys: &[LoginKey]) -> Result<(), Refused> {
+pub(crate) fn check_keys(keys: &[LoginKey]) -> Result<(), Refused> {
     let fits = |key: &LoginKey| {
         key.id.len() <= MAX_TEXT_BYTES && key.public.len() <= MAX_KEY_BYTES && key.exponent.len() <= MAX_EXPONENT_BYTES
     };

@@ -10,6 +10,14 @@ pub(super) const ADDED: &[(Release, &[(&str, &str)])] =
     &[(Release([0, 2, 0]), IN_0_2_0), (Release([0, 3, 0]), IN_0_3_0)];
 
 const IN_0_3_0: &[(&str, &str)] = &[
+    ("AccessChange", "Rehash"),
+    ("AccessChange::Rehash", "name new old"),
+    ("AccessPatch", "password_rounds upgrades_hashes"),
+    ("AccessRules", "password_rounds upgrades_hashes"),
+    ("Administer", "IssueToken RevokeTokens Sso"),
+    ("Administer::RevokeTokens", "cascade ids"),
+    ("ApiToken", "provenance"),
+    ("AuditEvent", "broker"),
     ("Broker", "domains"),
     ("BrokerLimits", "strict_receive_maximum username_replaces_client_id"),
     ("CaChange", "Cancel Confirm Finish Revert Start Switch"),
@@ -20,7 +28,8 @@ const IN_0_3_0: &[(&str, &str)] = &[
     ("ClusterSettings", "closes_on_transient"),
     ("CommandBody", "Ca ChangeCeilings Domain RecordUsage"),
     ("DomainChange", "Add Remove"),
-    ("Entry", "Ceilings Usage"),
+    ("Entry", "Ceilings Sso Usage"),
+    ("GroupRole", "grant group scope"),
     ("Link", "former_filters further_rules options"),
     ("LinkChange", "Update"),
     ("LinkChange::Create", "further_rules options"),
@@ -30,6 +39,9 @@ const IN_0_3_0: &[(&str, &str)] = &[
     ("ListHead", "number received"),
     ("Maintenance", "CountAgain StopCounting"),
     ("NamedQueue", "options updates"),
+    ("Origin", "has_one_broker person"),
+    ("Person", "issuer name subject"),
+    ("Provenance", "created_by group is_session parent person"),
     ("QueueChange", "Update"),
     ("QueueChange::Create", "options"),
     ("QueueChange::Update", "broker name patch"),
@@ -37,6 +49,14 @@ const IN_0_3_0: &[(&str, &str)] = &[
     ("QueuePatch", "ack_timeout_s is_replay_only keep_s max_deliveries partition_bytes retries_on_error when_full"),
     ("RemoteServer", "alpn falls_back further_urls is_round_robin omits_bridge_bit"),
     ("Side", "Local Remote"),
+    ("SsoChange", "Grant Reseal Revoke SetKeys SetProvider"),
+    ("SsoChange::Reseal", "new old"),
+    (
+        "SsoProvider",
+        "authorization_url client_id groups_claim issuer keys keys_url oauth_scopes posts_secret sealed_secret \
+         session_s token_url userinfo_url",
+    ),
+    ("TokenGrant", "broker"),
     (
         "Usage",
         "connections queued_bytes queued_messages received_bytes received_messages retained_bytes retained_messages \

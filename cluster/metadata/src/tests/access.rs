@@ -4,7 +4,7 @@ use rookery_base::ids::TokenId;
 
 use super::*;
 
-const VIEWER: TokenGrant = TokenGrant { role: Role::Viewer, namespace: None };
+const VIEWER: TokenGrant = TokenGrant { role: Role::Viewer, namespace: None, broker: None };
 
 fn token(id: u128, scope: Scope, grant: TokenGrant) -> CommandBody {
     let (id, hash, name) = (TokenId(id), [5; 32], "t".to_owned());
@@ -26,7 +26,10 @@ fn a_token_without_a_grant_may_do_everything_in_its_scope() {
     log.done(CommandBody::RaiseLevel { to: Level::ACCESS_CONTROL });
     log.created(token(8, scope, VIEWER));
     let read = State::from_snapshot(&log.state.snapshot()).expect("a snapshot");
-    assert_eq!((read.grant(id), read.grant(TokenId(8))), (TokenGrant { role: Role::Admin, namespace: None }, VIEWER));
+    assert_eq!(
+        (read.grant(id), read.grant(TokenId(8))),
+        (TokenGrant { role: Role::Admin, namespace: None, broker: None }, VIEWER)
+    );
     log.done(CommandBody::RevokeToken { id: TokenId(8) });
     assert_eq!(log.state.grant(TokenId(8)), TokenGrant::default(), "nothing is left of a revoked token");
 }
@@ -35,7 +38,7 @@ fn a_token_without_a_grant_may_do_everything_in_its_scope() {
 fn a_token_of_a_namespace_goes_with_it() {
     let mut log = upgraded();
     log.created(create_account(2));
-    let grant = TokenGrant { role: Role::Admin, namespace: Some(NAMESPACE) };
+    let grant = TokenGrant { role: Role::Admin, namespace: Some(NAMESPACE), broker: None };
     for scope in [Scope::All, Scope::Account(AccountId(2))] {
         assert_eq!(log.refused(token(7, scope, grant)), RefusedKind::Invalid, "it would cover another account");
     }
@@ -50,7 +53,7 @@ fn a_token_of_a_namespace_goes_with_it() {
 fn a_restored_token_may_do_no_more_than_before() {
     let mut log = upgraded();
     log.created(token(7, Scope::All, VIEWER));
-    let grant = TokenGrant { role: Role::User, namespace: Some(NAMESPACE) };
+    let grant = TokenGrant { role: Role::User, namespace: Some(NAMESPACE), broker: None };
     log.created(token(8, Scope::Account(ACCOUNT), grant));
     let (mut entries, mut next) = (Vec::new(), Some(Cursor::START));
     while let Some(from) = next {

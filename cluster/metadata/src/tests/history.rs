@@ -132,17 +132,24 @@ fn access() -> Vec<Body> {
         Grant { broker: BROKER, kind: StoredKind::Password, expires, publish, subscribe, client_prefix: None };
     let password = |n| NewStored { hash: [n; 32], client: "plug".into(), issued: UnixMillis(3) };
     let event = |address: &str, protocol| AuditEvent {
-        origin: Origin { token: Some(TokenId(2)), name: "t".into(), address: address.parse().ok(), protocol },
+        origin: Origin {
+            token: Some(TokenId(2)),
+            name: "t".into(),
+            address: address.parse().ok(),
+            protocol,
+            ..Origin::default()
+        },
         action: "a".into(),
         subject: "s".into(),
         details: "d".into(),
         account: Some(ACCOUNT),
         namespace: Some(NAMESPACE),
+        broker: None,
     };
     let audited = |change| Body::Administer(Administer::Audited { event: event("::1", AdminProtocol::Rest), change });
     let (id, hash, scope) = (TokenId(4), [8; 32], Scope::Account(ACCOUNT));
-    let grant = TokenGrant { role: Role::User, namespace: Some(NAMESPACE) };
-    let viewer = TokenGrant { role: Role::Viewer, namespace: None };
+    let grant = TokenGrant { role: Role::User, namespace: Some(NAMESPACE), broker: None };
+    let viewer = TokenGrant { role: Role::Viewer, namespace: None, broker: None };
     let token = |id, grant| Administer::CreateToken { id, hash, name: "t".into(), scope, expires, grant };
     let stale = Box::new(Body::DeleteBroker { id: BROKER });
     vec![

@@ -18,6 +18,7 @@ mod released;
 mod revisions;
 mod rules;
 mod shares;
+mod sso;
 mod stored;
 mod tenants;
 mod trust;

@@ -42,7 +42,7 @@ fn restored(log: &Log) -> State {
 }
 
 fn token(id: u128, scope: Scope, namespace: Option<u128>) -> CommandBody {
-    let grant = TokenGrant { role: Role::Admin, namespace: namespace.map(NamespaceId) };
+    let grant = TokenGrant { role: Role::Admin, namespace: namespace.map(NamespaceId), broker: None };
     let (id, hash, name) = (TokenId(id), [0; 32], "t".to_owned());
     CommandBody::Administer(Administer::CreateToken { id, hash, name, scope, expires: None, grant })
 }

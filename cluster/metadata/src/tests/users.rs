@@ -134,3 +134,15 @@ fn a_wrong_date_neither_blocks_later_editions_nor_lets_an_older_one_in() {
     assert_eq!(earlier.followed_by(&backdated, now), Some(backdated.clone()));
     assert_eq!(backdated.followed_by(&earlier, now), None);
 }
+
+#[test]
+fn a_rehash_keeps_connections_and_never_brings_an_old_password_back() {
+    let mut log = upgraded(Log::with_broker());
+    log.done(change(AccessChange::CreateUser("ann".into(), User::new(Some("weak".into()), None))));
+    let version = log.state.user_version(BROKER, "ann");
+    let rehash = |new: &str| change(AccessChange::Rehash { name: "ann".into(), old: "weak".into(), new: new.into() });
+    log.done(rehash("strong"));
+    assert_eq!(log.refused(rehash("late")), RefusedKind::Precondition);
+    assert_eq!(log.state.user(BROKER, "ann").unwrap().hash.as_deref(), Some("strong"));
+    assert_eq!(log.state.user_version(BROKER, "ann"), version);
+}

@@ -63,11 +63,12 @@ pub(super) fn one_of_each() -> Vec<Body> {
 /// The same for the commands about administrators.
 fn one_of_each_about_administrators() -> Vec<Administer> {
     let (id, hash, name, scope) = (TokenId(7), [5; 32], "t".to_owned(), Scope::Account(AccountId(1)));
-    let grant = TokenGrant { role: Role::Viewer, namespace: Some(NamespaceId(2)) };
+    let grant = TokenGrant { role: Role::Viewer, namespace: Some(NamespaceId(2)), broker: None };
     let address = Some([127, 0, 0, 1].into());
-    let origin = Origin { token: Some(id), name: "t".into(), address, protocol: AdminProtocol::Rest };
+    let origin =
+        Origin { token: Some(id), name: "t".into(), address, protocol: AdminProtocol::Rest, ..Origin::default() };
     let (action, subject, details) = ("a".into(), "s".into(), "d".into());
-    let event = AuditEvent { origin, action, subject, details, account: Some(AccountId(1)), namespace: None };
+    let event = AuditEvent { origin, action, subject, details, account: Some(AccountId(1)), ..AuditEvent::default() };
     vec![
         Administer::CreateToken { id, hash, name, scope, expires: None, grant },
         Administer::Audited { event: event.clone(), change: Box::new(Body::DeleteBroker { id: BrokerId(3) }) },

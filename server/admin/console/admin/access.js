@@ -172,7 +172,13 @@ export function tokensPage({ signal }) {
       title: "Create an API token",
       request: {},
       command: { verb: "token create" },
-      fields: ["name", role, "namespace", durationField("expiration", "Lifetime", "Empty: as long as your own token.")],
+      fields: [
+        "name",
+        role,
+        "namespace",
+        "broker",
+        durationField("expiration", "Lifetime", "Empty: as long as your own token."),
+      ],
       done: ({ token }) => secrets({ "API token": token }),
     }),
     load: (page) => call("listTokens", page),
@@ -180,10 +186,13 @@ export function tokensPage({ signal }) {
       Name: named(token.name, token.id === me?.id && "you are signed in with it"),
       Role: token.role,
       Covers: token.namespace
-        ? `the namespace ${token.namespace}`
+        ? token.broker
+          ? `the broker ${token.namespace}/${token.broker}`
+          : `the namespace ${token.namespace}`
         : token.account
           ? `the account ${token.account}`
           : "the cluster",
+      "Created by": [token.created_by, h("small", {}, token.session && "session")],
       Expires: time(token.expires_on) || "never",
       "Last used": time(token.last_used_on),
       Actions: action("Revoke", "revokeToken", {
@@ -191,6 +200,7 @@ export function tokensPage({ signal }) {
         warning: `It never works again.${token.id === me?.id ? " You will be signed out." : ""}`,
         request: { token: token.id },
         command: { verb: "token revoke", names: [token.id] },
+        fields: token.session ? [] : ["cascade"],
         done: ({ warning }) => warning && notice("warn", warning),
       }),
     }),

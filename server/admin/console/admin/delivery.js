@@ -5,7 +5,7 @@ import { h } from "../dom.js";
 import { duration, size } from "../format.js";
 import { inBroker } from "../forms/command.js";
 import { action, secrets } from "../forms/dialog.js";
-import { href, may } from "../session.js";
+import { coversNamespace, href, may } from "../session.js";
 import { mono, notice, row } from "../widgets.js";
 import { backlogLink } from "./backlog.js";
 import { durationField, lastError, listCard, named, secretField, stateBadge } from "./resource.js";
@@ -220,7 +220,7 @@ export function linksPage({ scope, signal }) {
     load: (page) => call("listLinks", { ...scope, ...page }),
     cells,
   });
-  return [own, incomingLinks(scope, signal)];
+  return [own, coversNamespace() && incomingLinks(scope, signal)];
 }
 
 /** @param {Visit} visit */

@@ -7,12 +7,11 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rookery_base::clock::Moment;
-use rookery_base::ids::{AccountId, NamespaceId};
+use rookery_base::ids::{AccountId, BrokerId, NamespaceId};
 use rookery_base::rate::Rate;
 use rookery_edge::auth::Lifetime;
-use rookery_metadata::{Administer, AuditEvent, CommandBody, Ended, Level, Scope, Within};
+use rookery_metadata::{Administer, AuditEvent, CommandBody, Ended, Level, Origin, Scope, TokenGrant, Within};
 
-use super::authenticate::Identity;
 use super::parse::{BrokerRef, Target};
 use super::{ApiError, ApiErrorKind, Caller, Service};
 
@@ -29,9 +28,10 @@ pub struct About {
     pub subject: String,
     /// What the action sets.
     pub details: String,
-    /// The administrators of this account and of this namespace may read the record.
+    /// The administrators of this account, namespace and broker may read the record.
     pub account: Option<AccountId>,
     pub namespace: Option<NamespaceId>,
+    pub broker: Option<BrokerId>,
 }
 
 impl About {
@@ -39,6 +39,16 @@ impl About {
     pub fn within(scope: Scope, namespace: Option<NamespaceId>) -> Self {
         let account = if let Scope::Account(account) = scope { Some(account) } else { None };
         Self { account, namespace, ..Self::default() }
+    }
+
+    /// An API token with this scope and grant.
+    pub fn granted(scope: Scope, grant: TokenGrant) -> Self {
+        Self { broker: grant.broker, ..Self::within(scope, grant.namespace) }
+    }
+
+    /// A record that names a second broker is hidden from the administrators of only the first.
+    pub fn naming_other_broker(self, names_one: bool) -> Self {
+        if names_one { Self { broker: None, ..self } } else { self }
     }
 
     pub fn subject(self, subject: impl ToString) -> Self {
@@ -79,7 +89,7 @@ impl Caller {
     }
 
     pub(crate) fn about_namespace(&self, target: &Target<NamespaceId>) -> About {
-        match self.namespace(target) {
+        match self.known_namespace(target) {
             Ok(found) => About::within(Scope::Account(found.account), Some(found.id)).subject(&found.name),
             Err(_) => self.about().subject(target.text()),
         }
@@ -92,13 +102,14 @@ impl Caller {
     }
 
     pub(crate) fn about_broker(&self, target: &BrokerRef) -> About {
-        let name = self.broker(target).map_or(target.broker.text(), |broker| broker.name.as_str());
-        self.about_child(&target.namespace, name)
+        let found = self.broker(target).ok();
+        let name = found.map_or(target.broker.text(), |broker| broker.name.as_str());
+        About { broker: found.map(|broker| broker.id), ..self.about_child(&target.namespace, name) }
     }
 }
 
 /// What the API token of a caller covers.
-type Tenant = (Scope, Option<NamespaceId>);
+type Tenant = (Scope, Option<NamespaceId>, Option<BrokerId>);
 
 /// What the audit log gets to know of one call.
 #[derive(Default)]
@@ -110,12 +121,13 @@ pub(super) struct Trail {
 }
 
 impl Trail {
-    pub fn begin(&self, caller: &Caller, identity: &Identity, action: &str, about: About) {
+    pub fn begin(&self, caller: &Caller, action: &str, about: About) {
         if caller.state.level() >= Level::ACCESS_CONTROL {
-            let About { subject, details, account, namespace } = about;
-            let (origin, action) = (identity.origin(&caller.call), action.to_owned());
-            let record = AuditEvent { origin, action, subject, details, account, namespace };
-            self.record.get_or_init(|| ((identity.scope, identity.grant.namespace), record.cut()));
+            let About { subject, details, account, namespace, broker } = about;
+            let broker = if caller.state.level() >= Level::SIGN_IN { caller.grant.broker.or(broker) } else { None };
+            let origin = Origin::clone(&caller.origin);
+            let record = AuditEvent { origin, action: action.to_owned(), subject, details, account, namespace, broker };
+            self.record.get_or_init(|| ((caller.own_scope, caller.grant.namespace, caller.grant.broker), record.cut()));
         }
     }
 

@@ -1,12 +1,15 @@
 //! Finds out who calls: checks the API token or the key of an ingest, and slows down whoever guesses tokens.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use rookery_base::rate::Rate;
 use rookery_broker::budgets::Payer;
 use rookery_edge::auth::{
     Denied, IngestKey, TokenDenied, check_api_token, is_ingest_bearer, is_ingest_key, is_owner, named_api_token,
 };
-use rookery_metadata::{ApiToken, KeyScope, Name, Origin, Role, Scope, State, TokenGrant};
+use rookery_edge::throttle::network;
+use rookery_metadata::{ApiToken, KeyScope, Level, Name, Origin, Person, Role, Scope, State, TokenGrant};
 
 use super::parse::BrokerRef;
 use super::refused::Why;
@@ -14,13 +17,18 @@ use super::{ApiError, ApiErrorKind, ApiResult, Call, Caller, Service, broker_by_
 
 /// Who the audit log says it was if somebody can read a node's data folder.
 const OWNER: &str = "owner of a data folder";
+/// How fast wrong tokens from one address are refused. If a call would have to wait longer than `wait`, it is refused at once,
+/// and the node does not ask the cluster about its token.
+pub(super) const WRONG_TOKENS: Rate = Rate { every: Duration::from_secs(1), burst: 20, wait: Duration::from_secs(5) };
 
 /// Who calls.
 pub(super) struct Identity {
-    /// Without it and without `key`: somebody who can read a node's data folder.
+    /// Without it, `key` and `person`: somebody who can read a node's data folder.
     pub token: Option<Arc<ApiToken>>,
     /// The ID of an ingest's key.
     pub key: Option<String>,
+    /// The person who has signed in, or is signing in.
+    pub person: Option<Person>,
     /// What the token covers, and how much of that it may use.
     pub scope: Scope,
     pub grant: TokenGrant,
@@ -28,12 +36,33 @@ pub(super) struct Identity {
 
 impl Identity {
     /// Who the audit log says it was.
-    pub fn origin(&self, call: &Call) -> Origin {
-        let (token, name) = match &self.token {
-            Some(token) => (Some(token.id), token.name.clone()),
-            None => (None, self.key.as_ref().map_or(OWNER.to_owned(), |id| format!("ingest key {id}"))),
+    pub fn origin(&self, call: &Call, state: &State) -> Origin {
+        let mut origin = Origin {
+            token: self.token.as_ref().map(|token| token.id),
+            name: self.name(),
+            address: call.address,
+            protocol: call.protocol,
+            ..Origin::default()
         };
-        Origin { token, name, address: call.address, protocol: call.protocol }
+        if state.level() >= Level::SIGN_IN {
+            origin.person = self.person.clone().map(Box::new);
+            origin.has_one_broker = self.grant.broker.is_some();
+        }
+        origin
+    }
+
+    /// Anybody can choose the name of a link or a token, so the name also says who is responsible for it.
+    fn name(&self) -> String {
+        match (&self.token, &self.person) {
+            (Some(token), _) if token.provenance.group.is_some() => token.name.clone(),
+            (Some(token), _) if token.provenance.is_session => {
+                format!("{} (link from {})", token.name, token.provenance.created_by)
+            }
+            (Some(token), Some(person)) => format!("{} (token of {})", token.name, person.name),
+            (Some(token), None) => token.name.clone(),
+            (None, Some(person)) => person.name.clone(),
+            (None, None) => self.key.as_ref().map_or(OWNER.to_owned(), |id| format!("ingest key {id}")),
+        }
     }
 }
 
@@ -84,12 +113,16 @@ impl Service {
         let now = self.tools().clock.wall();
         if is_owner(&self.tools().sealer, token, now) {
             let state = if is_local { self.view() } else { self.read().await? };
-            return Ok((Identity { token: None, key: None, scope: Scope::All, grant: TokenGrant::default() }, state));
+            return Ok((
+                Identity { token: None, key: None, person: None, scope: Scope::All, grant: TokenGrant::default() },
+                state,
+            ));
         }
         let check = |state: Arc<State>| {
             check_api_token(&state, token, now).map(|found| {
                 let (scope, grant) = (found.scope, state.grant(found.id));
-                (Identity { token: Some(found), key: None, scope, grant }, state)
+                let person = found.provenance.person.clone();
+                (Identity { token: Some(found), key: None, person, scope, grant }, state)
             })
         };
         let checked = match check(self.view()) {
@@ -99,7 +132,7 @@ impl Service {
                 self.wait_for_turn(call).await?;
                 let checked = check(self.read().await?);
                 if let (Ok(_), Some(from)) = (&checked, call.address) {
-                    self.0.throttle.forgive(from);
+                    self.0.wrong_tokens.forgive((), network(from));
                 }
                 checked
             }
@@ -124,10 +157,13 @@ impl Service {
             TokenDenied::Expired => Why::Expired,
         });
         let state = self.view();
-        Err(match named_api_token(&state, token).map(|token| (&token.name, token.expires)) {
+        Err(match named_api_token(&state, token).map(|token| (token, token.expires)) {
+            Some((token, Some(at))) if why == TokenDenied::Expired && token.provenance.is_session => {
+                denied(&format!("your session expired on {}: sign in again", rfc3339(at)))
+            }
             // The caller knows the secret, so they may learn the token's name.
-            Some((name, Some(at))) if why == TokenDenied::Expired => {
-                denied(&format!("the API token {name:?} expired on {}", rfc3339(at)))
+            Some((token, Some(at))) if why == TokenDenied::Expired => {
+                denied(&format!("the API token {:?} expired on {}", token.name, rfc3339(at)))
             }
             _ => denied(&why.to_string()),
         })
@@ -152,8 +188,11 @@ impl Service {
             let why = "an access token expires, so it cannot create a key: use the key itself, or an API token";
             return Err(ApiError::forbidden(why));
         }
-        let grant = TokenGrant { role: Role::User, namespace: Some(namespace.id) };
-        Ok((Identity { token: None, key: Some(key.id), scope: Scope::Account(namespace.account), grant }, state))
+        let grant = TokenGrant { role: Role::User, namespace: Some(namespace.id), broker: None };
+        Ok((
+            Identity { token: None, key: Some(key.id), person: None, scope: Scope::Account(namespace.account), grant },
+            state,
+        ))
     }
 
     /// The key of an ingest that `shown` is, or that it is an access token of.
@@ -179,7 +218,7 @@ impl Service {
     /// through another node.
     async fn wait_for_turn(&self, call: &Call) -> ApiResult<()> {
         let Some(address) = call.address else { return Ok(()) };
-        let Some(wait) = self.0.throttle.turn(address, self.tools().clock.now()) else {
+        let Some(wait) = self.0.wrong_tokens.turn((), network(address), self.tools().clock.now()) else {
             self.0.refused.count(Why::TooMany);
             let message =
                 "too many wrong API tokens come from your address: check yours, and try again in some seconds";

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use rookery_base::clock::UnixMillis;
 use rookery_base::ids::{AccountId, BrokerId, RequestId};
-use rookery_metadata::{AdminProtocol, Scope};
+use rookery_metadata::{AdminProtocol, GroupRole, Person, Role, Scope, State, TokenGrant};
 
 use super::audit::{About, Trail};
 use super::authenticate::Identity;
@@ -21,7 +21,7 @@ pub struct Call {
     /// The API token, or the key of an ingest.
     pub(super) token: Option<String>,
     /// The address from which the caller connected.
-    pub(super) address: Option<IpAddr>,
+    pub(crate) address: Option<IpAddr>,
     pub(super) protocol: AdminProtocol,
     /// The action may only see this account, even if the token covers more.
     pub(crate) account: Option<AccountId>,
@@ -78,7 +78,7 @@ impl Call {
 
     /// Admits an action that changes nothing and shows no secret. It has no audit record.
     pub(crate) async fn read(self, access: Access) -> ApiResult<Caller> {
-        let (caller, _) = self.identify(access).await?;
+        let caller = self.identify(access).await?;
         permit(&caller, access).map(|()| caller)
     }
 
@@ -106,12 +106,36 @@ impl Call {
         action: &'static str,
         about: impl FnOnce(&Caller) -> About,
     ) -> ApiResult<Writer> {
-        let (caller, identity) = self.identify(access).await?;
-        caller.call.trail.begin(&caller, &identity, action, about(&caller));
+        let caller = self.identify(access).await?;
+        caller.call.trail.begin(&caller, action, about(&caller));
         permit(&caller, access).map(|()| Writer::new(caller))
     }
 
-    async fn identify(self, access: Access) -> ApiResult<(Caller, Identity)> {
+    /// The service, for the steps of a sign-in, which need no API token.
+    pub(crate) fn unauthenticated(&self) -> &Service {
+        &self.service
+    }
+
+    /// Admits a person whom the provider has authenticated. `role` is theirs, or the reason why they have none. The
+    /// audit log gets both.
+    pub(crate) fn sign_in(
+        self,
+        person: Person,
+        role: ApiResult<&GroupRole>,
+        state: Arc<State>,
+        about: About,
+    ) -> ApiResult<Writer> {
+        // People without a role count as one further tenant, so they use up nobody's share of the audit log.
+        let nothing = (Scope::Account(AccountId(0)), TokenGrant { role: Role::Viewer, ..TokenGrant::default() });
+        let (scope, grant) = role.as_ref().map_or(nothing, |it| (it.scope, it.grant));
+        let identity = Identity { token: None, key: None, person: Some(person), scope, grant };
+        let caller = Self { token: None, ..self }.into_caller(identity, state);
+        let About { subject, details, .. } = about;
+        caller.call.trail.begin(&caller, "sign in", caller.about().subject(subject).with(details));
+        role.map(|_| Writer::new(caller))
+    }
+
+    async fn identify(self, access: Access) -> ApiResult<Caller> {
         let (identity, state) = self.service.identify(&self, access.is_local).await?;
         if !access.works_in_migration {
             migrate::is_finished(&state).map_err(|why| ApiError::new(ApiErrorKind::Unavailable, why))?;
@@ -123,8 +147,13 @@ impl Call {
             }
             Some(account) => return Err(ApiError::not_found(format!("there is no account {account}"))),
         };
-        let (grant, token) = (identity.grant, identity.token.clone());
-        Ok((Caller { call: Arc::new(self), scope, own_scope: identity.scope, grant, token, state }, identity))
+        Ok(Caller { scope, ..self.into_caller(identity, state) })
+    }
+
+    fn into_caller(self, identity: Identity, state: Arc<State>) -> Caller {
+        let origin = Arc::new(identity.origin(&self, &state));
+        let Identity { token, scope, grant, .. } = identity;
+        Caller { call: Arc::new(self), scope, own_scope: scope, grant, token, origin, state }
     }
 }
 

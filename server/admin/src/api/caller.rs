@@ -8,7 +8,7 @@ use std::sync::Arc;
 use rookery_base::ids::{AccountId, BrokerId, NamespaceId, NodeId};
 use rookery_broker::core::Admitted;
 use rookery_edge::outbound::without_secrets;
-use rookery_metadata::{ApiToken, Broker, Namespace, Role, Scope, State, TokenGrant, Within};
+use rookery_metadata::{ApiToken, Broker, Namespace, Origin, Role, Scope, State, TokenGrant, Within};
 use rookery_query::Query;
 use rookery_shard::worker_api::{ClientsAsked, ClientsFound};
 
@@ -27,6 +27,8 @@ pub struct Caller {
     pub grant: TokenGrant,
     /// The API token. The owner of a data folder and the holder of an ingest's key have none.
     pub token: Option<Arc<ApiToken>>,
+    /// Who it is, as the audit log says.
+    pub origin: Arc<Origin>,
     /// A state in which the token is valid. It includes everything that was acknowledged before the call (P1).
     pub state: Arc<State>,
 }
@@ -76,13 +78,27 @@ impl Caller {
         self.own_scope == Scope::All && self.grant.namespace.is_none() && self.grant.role == Role::Admin
     }
 
-    /// Whether the caller may know of the namespace.
+    /// Whether the caller may see the namespace and everything in it. A token for one broker covers no namespace.
     pub(crate) fn covers(&self, namespace: &Namespace) -> bool {
+        self.knows(namespace) && self.grant.broker.is_none()
+    }
+
+    /// Whether the broker exists, and the caller may see it.
+    pub(crate) fn covers_broker(&self, id: BrokerId) -> bool {
+        broker_by_id(&self.state, id).is_ok_and(|(namespace, _)| self.knows(namespace))
+            && self.grant.broker.is_none_or(|own| own == id)
+    }
+
+    /// Whether the caller may know that the namespace exists.
+    fn knows(&self, namespace: &Namespace) -> bool {
         self.scope.covers(namespace.account) && self.grant.namespace.is_none_or(|own| own == namespace.id)
     }
 
     /// Whose records the caller sees in lists.
     pub(crate) fn within(&self) -> Within {
+        if let Some(broker) = self.grant.broker {
+            return Within::Broker(broker);
+        }
         match (self.scope, self.grant.namespace) {
             (_, Some(namespace)) => Within::Namespace(namespace),
             (Scope::Account(account), None) => Within::Account(account),
@@ -118,19 +134,26 @@ impl Caller {
         }
     }
 
-    /// The namespace, if this caller may see it.
+    /// The namespace, if this caller may see everything in it.
     pub(crate) fn namespace(&self, target: &Target<NamespaceId>) -> ApiResult<&Arc<Namespace>> {
+        let namespace = self.known_namespace(target)?;
+        Access::VIEWER.of_namespace().permit(self.scope, self.grant).map(|()| namespace)
+    }
+
+    /// The namespace, even if this caller may see only one of its brokers. Check each with [`Self::covers_broker`].
+    pub(crate) fn known_namespace(&self, target: &Target<NamespaceId>) -> ApiResult<&Arc<Namespace>> {
         target
             .find(&self.state)
-            .filter(|namespace| self.covers(namespace))
+            .filter(|namespace| self.knows(namespace))
             .ok_or_else(|| ApiError::not_found(format!("there is no namespace {:?}", target.text())))
     }
 
     /// The broker, if this caller may see it.
     pub(crate) fn broker(&self, target: &BrokerRef) -> ApiResult<&Arc<Broker>> {
-        let (namespace, name) = (self.namespace(&target.namespace)?, target.broker.text());
+        let (namespace, name) = (self.known_namespace(&target.namespace)?, target.broker.text());
         target
             .find(&self.state)
+            .filter(|broker| self.covers_broker(broker.id))
             .inspect(|broker| self.note_broker(broker.id))
             .ok_or_else(|| ApiError::not_found(format!("there is no broker {name:?} in namespace {}", namespace.name)))
     }

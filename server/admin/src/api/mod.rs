@@ -27,7 +27,7 @@ pub(crate) mod rest;
 mod rights;
 pub mod serve;
 mod service;
-mod throttle;
+mod sign_ins;
 pub mod time;
 mod uses;
 pub mod view;

@@ -15,12 +15,25 @@ pub struct Access {
     pub(super) works_in_migration: bool,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, PartialOrd)]
 enum Reach {
     /// What the action names, or nothing: a list has only what the token covers.
     Named,
+    Namespace,
     Account,
     Cluster,
+}
+
+impl Reach {
+    /// The least that a token with this reach covers.
+    fn name(self) -> &'static str {
+        match self {
+            Self::Named => "broker",
+            Self::Namespace => "namespace",
+            Self::Account => "account",
+            Self::Cluster => "cluster",
+        }
+    }
 }
 
 impl Access {
@@ -34,6 +47,11 @@ impl Access {
     /// To publish and subscribe. The least role is the one that can issue credentials for every topic. This node's copy
     /// of the metadata is enough, as for clients that connect.
     pub const MESSAGES: Self = Self::USER.needed("to publish and subscribe").local();
+
+    /// The token must cover a whole namespace.
+    pub const fn of_namespace(self) -> Self {
+        Self { reach: Reach::Namespace, ..self }
+    }
 
     /// The token must cover a whole account.
     pub const fn of_account(self) -> Self {
@@ -67,11 +85,16 @@ impl Access {
             let why = format!("this API token has the role {own}, and {what} needs the role {needed}");
             return Err(ApiError::forbidden(why));
         }
-        Err(ApiError::forbidden(match (self.reach, scope, grant.namespace) {
-            (Reach::Named, ..) | (Reach::Account, _, None) | (Reach::Cluster, Scope::All, None) => return Ok(()),
-            (Reach::Account, _, Some(_)) => "this API token covers one namespace, not the whole account",
-            (Reach::Cluster, _, Some(_)) => "this API token covers one namespace, not the whole cluster",
-            (Reach::Cluster, Scope::Account(_), None) => "this API token covers one account, not the whole cluster",
-        }))
+        let covered = match (scope, grant.namespace, grant.broker) {
+            (_, _, Some(_)) => Reach::Named,
+            (_, Some(_), None) => Reach::Namespace,
+            (Scope::Account(_), None, None) => Reach::Account,
+            (Scope::All, None, None) => Reach::Cluster,
+        };
+        if covered < self.reach {
+            let why = format!("this API token covers one {}, not the whole {}", covered.name(), self.reach.name());
+            return Err(ApiError::forbidden(why));
+        }
+        Ok(())
     }
 }

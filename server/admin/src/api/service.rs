@@ -1,27 +1,33 @@
 //! The parts of the node that actions use, and what the API remembers of its callers.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_base::clock::SharedClock;
 use rookery_base::consensus::ProposeError;
+use rookery_base::quota::{Limits, Quota};
 use rookery_base::rng::SharedRng;
 use rookery_edge::auth::Sealer;
 use rookery_edge::local::Local;
 use rookery_edge::outbound::Outbound;
+use rookery_edge::throttle::Throttle;
 use rookery_metadata::{Administer, CommandBody, Metadata, State};
 use rookery_query::Queries;
 use tokio::sync::watch;
 
 use super::audit::Refusals;
+use super::authenticate::WRONG_TOKENS;
 use super::health::Seen;
 use super::refused::Refused;
-use super::throttle::Throttle;
+use super::sign_ins::SignIns;
 use super::uses::Uses;
 use super::{ApiError, ApiErrorKind, ApiResult, Catalog, ClusterView, Everywhere};
 
 /// If a read takes longer than this, the service checks whether there is a majority at all.
 const PATIENCE: Duration = Duration::from_millis(300);
+/// New passwords that are hashed at one time. Tenants choose how long a hash takes.
+const HASHING: Limits = Limits { node: 2, ..Limits::NONE };
 
 /// Where clients and browsers connect.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,7 +78,9 @@ pub(super) struct Shared {
     pub metadata: Metadata,
     pub tools: Tools,
     pub catalog: Catalog,
-    pub throttle: Throttle,
+    pub wrong_tokens: Throttle<IpAddr>,
+    pub sign_ins: SignIns,
+    pub hashing: Quota,
     pub refused: Refused,
     pub refusals: Refusals,
     pub uses: Uses,
@@ -81,8 +89,17 @@ pub(super) struct Shared {
 impl Service {
     /// A service with the resources in `catalog`.
     pub fn new(metadata: Metadata, tools: Tools, catalog: Catalog) -> Self {
-        let (throttle, refused, refusals, uses) = Default::default();
-        Self(Arc::new(Shared { metadata, tools, catalog, throttle, refused, refusals, uses }))
+        Self(Arc::new(Shared {
+            wrong_tokens: Throttle::new(WRONG_TOKENS),
+            sign_ins: SignIns::new(&metadata, &tools),
+            hashing: Quota::new(HASHING),
+            refused: Refused::default(),
+            refusals: Refusals::default(),
+            uses: Uses::default(),
+            metadata,
+            tools,
+            catalog,
+        }))
     }
 
     /// What it was given.
@@ -110,6 +127,11 @@ impl Service {
                 let _ = self.0.metadata.propose(CommandBody::Administer(Administer::Used { tokens })).await;
             }
         }
+    }
+
+    /// The turns for hashing new passwords.
+    pub(crate) fn hashing(&self) -> &Quota {
+        &self.0.hashing
     }
 
     /// How many calls were refused because of their API token, by reason.

@@ -43,7 +43,11 @@ impl Writer {
             "unrevoke credentials" => "unrevoke",
             other => other,
         };
-        let request = asked.map(|asked| bound(self.scope, self.grant.namespace, kind, asked));
+        let request = asked.map(|asked| {
+            let id = bound(self.scope, self.grant.namespace, kind, asked);
+            // A token for one broker must not get the outcome of a request about another.
+            self.grant.broker.map_or(id, |broker| derived(&[&id.0.to_be_bytes(), &broker.0.to_be_bytes()]))
+        });
         Self { asked, request, ..self }
     }
 

@@ -25,6 +25,8 @@ pub mod messages;
 pub mod namespaces;
 pub mod push;
 pub mod queues;
+pub mod sign_in;
+pub mod sso;
 pub mod tokens;
 pub mod traffic;
 pub mod usage;
@@ -57,6 +59,8 @@ pub fn catalog() -> Catalog {
     namespaces::api::register(&mut catalog);
     push::api::register(&mut catalog);
     queues::api::register(&mut catalog);
+    sign_in::api::register(&mut catalog);
+    sso::api::register(&mut catalog);
     tokens::api::register(&mut catalog);
     traffic::api::register(&mut catalog);
     usage::api::register(&mut catalog);

@@ -14,7 +14,7 @@ impl World {
     }
 
     async fn revoke_token(&self, name: &str) -> Result<String, Status> {
-        let revoke = admin::RevokeTokenRequest { token: name.to_owned(), request_id: String::new() };
+        let revoke = admin::RevokeTokenRequest { token: name.to_owned(), ..<_>::default() };
         self.tokens().revoke(self.ask(revoke)).await.map(|reply| reply.into_inner().warning)
     }
 }

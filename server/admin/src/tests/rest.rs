@@ -32,12 +32,23 @@ pub(super) fn get(path: &str) -> Ask<'static> {
 impl World {
     async fn answer(&self, ask: Ask<'_>) -> Response<Body> {
         let mut request = Request::builder().method(ask.method).uri(ask.path);
-        request = request.header("authorization", format!("Bearer {}", self.token));
+        if !ask.headers.iter().any(|(name, _)| *name == "authorization") {
+            request = request.header("authorization", format!("Bearer {}", self.token));
+        }
         for (name, text) in ask.headers {
             request = request.header(name, text);
         }
         let body = if ask.body.is_null() { Body::empty() } else { Body::from(ask.body.to_string()) };
         respond(&self.service, request.body(body).unwrap()).await
+    }
+
+    /// The result for the holder of `token`, or the message of the error.
+    pub(super) async fn rest_as(&self, token: &str, ask: Ask<'_>) -> Result<Value, String> {
+        let bearer = format!("Bearer {token}");
+        match self.rest(Ask { headers: vec![("authorization", &bearer)], ..ask }).await {
+            (200, mut envelope) => Ok(envelope["result"].take()),
+            (_, envelope) => Err(envelope["errors"][0]["message"].as_str().unwrap().to_owned()),
+        }
     }
 
     /// The status and the envelope.

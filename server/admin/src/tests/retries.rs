@@ -46,7 +46,7 @@ async fn an_api_token_is_revoked_again() {
     let make = admin::CreateTokenRequest { name: "ci".into(), ..<_>::default() };
     world.tokens().create(world.ask(make)).await.unwrap();
     for _ in 0..2 {
-        let revoke = admin::RevokeTokenRequest { token: "ci".into(), request_id: id() };
+        let revoke = admin::RevokeTokenRequest { token: "ci".into(), request_id: id(), cascade: false };
         world.tokens().revoke(world.ask(revoke)).await.unwrap();
     }
 }

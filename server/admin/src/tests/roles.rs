@@ -10,7 +10,7 @@ use rookery_metadata::{Administer, Role, TokenGrant};
 use super::*;
 use crate::resources::{
     access, accounts, audit, backlogs, brokers, changes, clients, cluster, console, credentials, hooks, hubs, keys,
-    links, logins, messages, namespaces, push, queues, tokens, traffic, users,
+    links, logins, messages, namespaces, push, queues, sign_in, sso, tokens, traffic, users,
 };
 
 /// A call of an action.
@@ -120,7 +120,17 @@ fn one_of_each() -> Vec<Case> {
         Viewer "" messages::actions::retained::list_retained, a::ListRetainedRequest { namespace, broker };
         User "delete retained messages" messages::actions::retained::delete_retained,
             a::DeleteRetainedRequest { namespace, broker };
-        Viewer "" console::actions::create_link, a::CreateConsoleLinkRequest {};
+        Viewer "create console link" console::actions::create_link, a::CreateConsoleLinkRequest {};
+        Admin "create console link" console::actions::create_link, a::CreateConsoleLinkRequest { person };
+        Admin "" sso::actions::describe, a::DescribeSsoRequest {};
+        Admin "set sign-in provider" sso::actions::set_provider, a::SetSsoProviderRequest {};
+        Admin "remove sign-in provider" sso::actions::remove_provider, a::RemoveSsoProviderRequest {};
+        Admin "grant group role" sso::actions::grant, a::GroupRoleRequest { group, scope, role: "user".into() };
+        Admin "revoke group role" sso::actions::revoke, a::GroupRoleRequest { group, scope };
+        Viewer "" sign_in::actions::options, a::SignInOptionsRequest {};
+        Viewer "" sign_in::actions::begin, a::BeginSignInRequest {};
+        Viewer "" sign_in::actions::finish, a::FinishSignInRequest {};
+        Viewer "sign out" sign_in::actions::sign_out, a::SignOutRequest {};
         Viewer "" hooks::actions::status, a::HookStatusRequest { namespace, broker };
         Viewer "" tokens::actions::describe_own, a::DescribeOwnTokenRequest {};
         Viewer "" traffic::actions::history, a::HistoryRequest {};
@@ -196,7 +206,8 @@ fn one_of_each() -> Vec<Case> {
 impl World {
     pub(super) async fn with_role(&self, role: Role, scope: Scope, namespace: Option<NamespaceId>) -> String {
         let new = new_api_token(&SystemRng);
-        let (id, hash, name, grant) = (new.id, new.hash, role.name().to_owned(), TokenGrant { role, namespace });
+        let (id, hash, name, grant) =
+            (new.id, new.hash, role.name().to_owned(), TokenGrant { role, namespace, broker: None });
         let body = Administer::CreateToken { id, hash, name, scope, expires: None, grant };
         self.metadata.propose(CommandBody::Administer(body)).await.unwrap().1.into_result().unwrap();
         new.text
@@ -291,7 +302,7 @@ async fn a_token_of_a_namespace_covers_nothing_else() {
     assert_eq!(wider.code(), Code::NotFound);
     let listed = world.tokens().list(ask_as(&lead, <_>::default())).await.unwrap().into_inner().tokens;
     assert_eq!(listed.iter().map(|it| it.name.as_str()).collect::<Vec<_>>(), ["lead", "till"]);
-    let revoke = admin::RevokeTokenRequest { token: "test".into(), request_id: String::new() };
+    let revoke = admin::RevokeTokenRequest { token: "test".into(), ..<_>::default() };
     assert_eq!(world.tokens().revoke(ask_as(&lead, revoke)).await.unwrap_err().code(), Code::NotFound);
     let bad = world.tokens().create(world.ask(make("x", "root", ""))).await.unwrap_err();
     assert_eq!((bad.code(), bad.message()), (Code::InvalidArgument, "role must be admin, user or viewer"));
@@ -301,6 +312,27 @@ async fn a_token_of_a_namespace_covers_nothing_else() {
 async fn a_viewer_of_the_cluster_does_not_count_as_its_administrator() {
     let world = World::with_broker().await;
     world.with_role(Role::User, Scope::All, None).await;
-    let revoke = admin::RevokeTokenRequest { token: "test".into(), request_id: String::new() };
+    let revoke = admin::RevokeTokenRequest { token: "test".into(), ..<_>::default() };
     assert_eq!(world.tokens().revoke(world.ask(revoke)).await.unwrap_err().code(), Code::FailedPrecondition);
+}
+
+#[tokio::test]
+async fn no_action_tells_a_token_of_one_broker_whether_another_exists() {
+    let world = World::with_broker().await;
+    world.create_namespace("x", "").await.unwrap();
+    world.create_broker("x", "own").await.unwrap();
+    let token = serde_json::json!({"name": "team", "namespace": "x", "broker": "own"});
+    let token = world.create_token(&world.token, token).await.unwrap();
+    // The action is left out whose session would be named `x` too.
+    let cases = Vec::from_iter(one_of_each().into_iter().filter(|case| case.audited != "create console link"));
+    let outcome = async |case: &Case| (case.run)(world.call(&token)).await.map_err(|error| error.message);
+    let mut before = Vec::new();
+    for case in &cases {
+        before.push(outcome(case).await);
+    }
+    world.create_broker("x", "x").await.unwrap();
+    for (case, before) in cases.iter().zip(before) {
+        assert!(case.audited.is_empty() || before.is_err(), "{} has changed something", case.action);
+        assert_eq!(outcome(case).await, before, "{}", case.action);
+    }
 }

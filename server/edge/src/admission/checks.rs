@@ -13,6 +13,7 @@ use rookery_broker::core::{AuthRequest, ConnKey};
 use rookery_broker::{Mail, Mailbox};
 
 use super::Admission;
+use super::guesses::DELAY;
 use crate::auth::{Denied, Verifier};
 
 /// Tasks that check tokens at one time. A check costs about 30 microseconds of CPU time.
@@ -119,6 +120,19 @@ impl Admission {
     /// Checks a token in the background and posts the result to the worker. `asked`: a server outside the cluster was
     /// asked, and its answer is known now.
     pub fn check_later(self: Arc<Self>, answer: Arc<Mailbox>, conn: ConnKey, request: AuthRequest, asked: bool) {
+        if !asked && let Some(place) = self.must_wait(&request) {
+            // One task for each waiting client; `place` bounds them.
+            self.handshakes.clone().spawn(async move {
+                tokio::time::sleep(DELAY).await;
+                drop(place);
+                self.queue_check(answer, conn, request, asked);
+            });
+        } else {
+            self.queue_check(answer, conn, request, asked);
+        }
+    }
+
+    fn queue_check(self: Arc<Self>, answer: Arc<Mailbox>, conn: ConnKey, request: AuthRequest, asked: bool) {
         let holder = self.holder_of(&request);
         match self.checks.room(holder, &request) {
             Some(_permit) => self.enqueue(Check { answer, conn, request, caught_up: false, asked, holder, _permit }),
@@ -184,7 +198,8 @@ impl Admission {
             return None;
         }
         let check = match &result {
-            Err(denied) if !check.asked => self.clone().ask_elsewhere(check, denied)?,
+            // Another node may have upgraded the user's hash while this one checked the old hash.
+            Err(denied) if !check.asked || *denied == Denied::NotHashed => self.clone().ask_elsewhere(check, denied)?,
             _ => check,
         };
         let Check { answer, conn, request, .. } = check;

@@ -16,7 +16,7 @@ use super::{Admission, NameOf, broker_of_name};
 use crate::auth::{
     Denied, LoginMemory, LoginRequest, ServerAnswer, Verified, check_token, derived_client_id, new_client_id,
 };
-use crate::logins::{KeySets, LONGEST_ASK, LoginQuotas, Waiting, ask};
+use crate::logins::{KeyOwner, KeySets, LONGEST_ASK, LoginQuotas, Waiting, ask};
 use crate::outbound::Outbound;
 
 // Otherwise the connection of a client whose login server is slow would end without a reason.
@@ -101,7 +101,7 @@ impl Admission {
         // One task for each waiting client; `waiting` bounds them, and each has a time limit.
         handshakes.spawn(async move {
             if for_keys {
-                self.logins.key_sets.find_new_key(broker).await;
+                self.logins.key_sets.find_new_key(KeyOwner::Broker(broker)).await;
                 drop(waiting);
                 return self.check_later(answer, conn, request, true);
             }

@@ -3,12 +3,14 @@
 
 mod catch_up;
 mod checks;
+mod guesses;
 mod hashing;
 mod host_name;
 mod logins;
 mod refusing;
 mod rules;
 mod settings;
+mod upgrades;
 mod users;
 
 use std::sync::Arc;
@@ -23,6 +25,7 @@ use tokio::runtime::Handle;
 
 use self::catch_up::CatchUp;
 use self::checks::Checks;
+use self::guesses::Guesses;
 pub use self::host_name::{NameOf, broker_of_name};
 use self::logins::Logins;
 use self::rules::{admit_certified, admit_key, admit_verified, certificate_decides};
@@ -48,6 +51,7 @@ pub struct Admission {
     pub verifier: Verifier,
     pub logins: Logins,
     passwords: Passwords,
+    guesses: Guesses,
     checks: Checks,
     catch_up: CatchUp,
     pub refusals: Refusals,
@@ -71,6 +75,7 @@ impl Admission {
             verifier: Verifier::new(),
             logins: Logins::new(outbound.clone(), metadata.clone(), clock.clone(), fifth_kib),
             passwords: Passwords::new(clock.clone(), 2 * fifth_kib, headroom),
+            guesses: Guesses::default(),
             checks: Checks::new(2 * fifth_kib),
             catch_up: CatchUp::new(metadata.clone(), clock.clone()),
             refusals: Refusals::default(),
@@ -88,6 +93,9 @@ impl Admission {
     pub fn recognise(&self, request: &AuthRequest) -> Option<Admitted> {
         // To check a certificate takes too long for a worker.
         if request.certificates.is_some() {
+            return None;
+        }
+        if self.must_wait(request).is_some() {
             return None;
         }
         let known = |state: &State, expected, token: &str, now| {

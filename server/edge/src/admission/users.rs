@@ -16,6 +16,7 @@ use super::Admission;
 use super::checks::{Check, kib_of};
 use super::hashing::Hashing;
 use super::rules::{client_id_of_user, shown};
+use super::upgrades::Upgrades;
 use crate::auth::{Denied, GoodPasswords, PasswordHash, Verified, anonymous, user};
 use crate::logins::TURN;
 
@@ -36,13 +37,16 @@ pub(super) struct Passwords {
     hashing: Hashing,
     argon2_hashing: Hashing,
     headroom: Headroom,
+    upgrades: Upgrades,
 }
 
 impl Passwords {
     pub(super) fn new(clock: SharedClock, queue_kib: u64, headroom: Headroom) -> Self {
         let count = std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2));
+        let good = Arc::<GoodPasswords>::default();
         Self {
-            good: Arc::default(),
+            upgrades: Upgrades::new(good.clone()),
+            good,
             waiting: Quota::new(WAITING.at_most(queue_kib)),
             names: Quota::new(Limits { client: 1, ..Limits::NONE }),
             hashing: Hashing::new(count, clock.clone()),
@@ -74,7 +78,8 @@ impl Admission {
             });
         let verified = if let Some(found) = state.user(broker, name) {
             let hash = found.hash.as_deref().ok_or(Denied::User("this user has no password"))?;
-            self.check_password(hash, password, denied)?;
+            self.check_password(hash, request, denied)?;
+            self.passwords.upgrades.consider(&self.metadata, state, broker, name, password);
             let certified =
                 (state.auth_type(broker) == AuthType::Both).then(|| shown(state, broker, request, now)).transpose()?;
             user(state, broker, name, client_id()?, certified.as_ref().map(|it| &*it.certificate.name))
@@ -90,13 +95,17 @@ impl Admission {
         verified.still_admitted(state, now).map(|()| verified)
     }
 
-    fn check_password(&self, hash: &str, password: &[u8], denied: Denied) -> Result<(), Denied> {
+    fn check_password(&self, hash: &str, request: &AuthRequest, denied: Denied) -> Result<(), Denied> {
+        let password = request.password.as_deref().unwrap_or_default();
         match denied {
             _ if self.passwords.good.has(hash, password) => Ok(()),
             Denied::Unknown => Err(denied),
             _ if PasswordHash::parse(hash).is_ok_and(|it| it.is_slow()) => Err(Denied::NotHashed),
             _ if self.passwords.good.check(hash, password) => Ok(()),
-            _ => Err(WRONG_PASSWORD),
+            _ => {
+                self.count_guess(request);
+                Err(WRONG_PASSWORD)
+            }
         }
     }
 
@@ -104,8 +113,7 @@ impl Admission {
     pub(super) fn hash_later(self: Arc<Self>, broker: BrokerId, check: Check) {
         // Without the permit of `check`: clients of other brokers may need that.
         let Check { answer, conn, request, .. } = check;
-        let holder = self.metadata.view().holder(broker).client(&address_group(request.from.ip()));
-        let Ok(waiting) = self.passwords.waiting.try_take(holder, kib_of(&request)) else {
+        let Some(waiting) = self.waiting_place(broker, &request) else {
             answer.post(Mail::Authenticated { conn, result: Err(self.refuse(&request, &Denied::Busy)) });
             return;
         };
@@ -114,9 +122,21 @@ impl Admission {
             let request = Arc::new(request);
             match tokio::time::timeout(TURN, self.hash(broker, &request, waiting)).await.unwrap_or(Err(Denied::Busy)) {
                 Ok(()) => self.check_later(answer, conn, Arc::unwrap_or_clone(request), true),
-                Err(denied) => answer.post(Mail::Authenticated { conn, result: Err(self.refuse(&request, &denied)) }),
+                Err(denied) => {
+                    // A client that hangs up early has still learnt that its password is not the cached one.
+                    if denied == WRONG_PASSWORD || request.is_abandoned() {
+                        self.count_guess(&request);
+                    }
+                    answer.post(Mail::Authenticated { conn, result: Err(self.refuse(&request, &denied)) });
+                }
             }
         });
+    }
+
+    /// Takes the memory for a login that waits, if the broker has enough left.
+    pub(super) fn waiting_place(&self, broker: BrokerId, request: &AuthRequest) -> Option<Permit> {
+        let holder = self.metadata.view().holder(broker).client(&address_group(request.from.ip()));
+        self.passwords.waiting.try_take(holder, kib_of(request)).ok()
     }
 
     async fn hash(&self, broker: BrokerId, request: &Arc<AuthRequest>, waiting: Permit) -> Result<(), Denied> {

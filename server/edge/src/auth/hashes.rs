@@ -1,20 +1,25 @@
 //! Hashes of the passwords of users: Rookery's own, and those of mosquitto and EMQX.
 
 use std::num::NonZeroU32;
+use std::ops::RangeInclusive;
 
 use argon2::Argon2;
 use base64::prelude::{BASE64_STANDARD, BASE64_STANDARD_NO_PAD, Engine as _};
 use md5::Digest as _;
 use parking_lot::Mutex;
 use ring::{digest, pbkdf2};
+use rookery_base::ids::BrokerId;
 use rookery_base::rng::Rng;
+use rookery_metadata::State;
 
 use super::cache::{Cache, Entry};
 use super::jwt::sha256;
 use super::tokens::same;
 
 /// Rounds of PBKDF2 for a new password. A node checks a whole fleet after its start, so this is far less than for a web site.
-const ROUNDS: NonZeroU32 = NonZeroU32::new(10_000).expect("it is not zero");
+pub const DEFAULT_ROUNDS: NonZeroU32 = NonZeroU32::new(10_000).expect("it is not zero");
+/// The rounds that a broker can choose instead.
+pub const PASSWORD_ROUNDS: RangeInclusive<u32> = 1000..=MAX_ROUNDS;
 /// With these, one check takes up to about half a second.
 const MAX_ROUNDS: u32 = 600_000;
 const MAX_BCRYPT_COST: u32 = 12;
@@ -68,12 +73,17 @@ pub enum BadHash {
     TooSlow,
 }
 
-/// Hashes a new password. Takes a few milliseconds.
-pub fn hash_password(password: &str, rng: &dyn Rng) -> String {
+/// The rounds of PBKDF2 for the new passwords of a broker.
+pub fn password_rounds(state: &State, broker: BrokerId) -> NonZeroU32 {
+    state.access_rules(broker).password_rounds.and_then(NonZeroU32::new).unwrap_or(DEFAULT_ROUNDS)
+}
+
+/// Hashes a new password. With [`DEFAULT_ROUNDS`], that takes a few milliseconds.
+pub fn hash_password(password: impl AsRef<[u8]>, rounds: NonZeroU32, rng: &dyn Rng) -> String {
     let (mut salt, mut hash) = ([0; 15], [0; 32]);
     rng.fill(&mut salt);
-    pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, ROUNDS, &salt, password.as_bytes(), &mut hash);
-    hash_text(&format!("pbkdf2-sha256${ROUNDS}"), &salt, &hash)
+    pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, rounds, &salt, password.as_ref(), &mut hash);
+    hash_text(&format!("pbkdf2-sha256${rounds}"), &salt, &hash)
 }
 
 /// The stored form of a hash. `algorithm` is, for example, `sha256-suffix` or `pbkdf2-sha256$4096`.
@@ -118,6 +128,20 @@ impl PasswordHash {
             Form::Pbkdf2 { rounds, .. } => rounds.get() > QUICK_ROUNDS,
             Form::Digest { .. } => false,
         }
+    }
+
+    /// Whether it is a plain digest, or PBKDF2 with fewer rounds. The costs of bcrypt and Argon2 are not comparable.
+    pub fn is_weaker_than(&self, wanted: NonZeroU32) -> bool {
+        match &self.0 {
+            Form::Bcrypt(_) | Form::Argon2id { .. } => false,
+            Form::Pbkdf2 { rounds, .. } => *rounds < wanted,
+            Form::Digest { .. } => true,
+        }
+    }
+
+    /// Its rounds, if it is PBKDF2.
+    pub fn rounds(&self) -> Option<u32> {
+        if let Form::Pbkdf2 { rounds, .. } = &self.0 { Some(rounds.get()) } else { None }
     }
 
     /// The memory that its check takes, if it is Argon2.
@@ -234,10 +258,15 @@ impl GoodPasswords {
         }
         let fits = PasswordHash::parse(hash).is_ok_and(|parsed| parsed.verifies(password));
         if fits {
-            let key = key_of(hash, password);
-            self.0.lock().insert(key, Good);
+            self.remember(hash, password);
         }
         fits
+    }
+
+    /// Takes note that `password` fits `hash`.
+    pub(crate) fn remember(&self, hash: &str, password: &[u8]) {
+        let key = key_of(hash, password);
+        self.0.lock().insert(key, Good);
     }
 }
 
@@ -269,11 +298,18 @@ mod tests {
 
     #[test]
     fn each_form_accepts_its_password_and_no_other() {
-        for hash in HASHES.iter().copied().chain([ARGON2, &*hash_password("sésame", &SystemRng)]) {
+        for hash in HASHES.iter().copied().chain([ARGON2, &*hash_password("sésame", DEFAULT_ROUNDS, &SystemRng)]) {
             let known = GoodPasswords::default();
             assert!(known.check(hash, "sésame".as_bytes()) && known.has(hash, "sésame".as_bytes()), "{hash}");
             assert!(!known.check(hash, b"sesame") && !known.has(hash, b"sesame") && !known.check(hash, b""), "{hash}");
         }
+    }
+
+    #[test]
+    fn only_digests_and_fewer_rounds_are_weaker() {
+        let is_weak = |hash: &&str| PasswordHash::parse(hash).unwrap().is_weaker_than(NonZeroU32::new(300).unwrap());
+        assert_eq!(Vec::from_iter(HASHES.iter().map(is_weak)), [true, false, true, true, true, true, false]);
+        assert!(!is_weak(&ARGON2));
     }
 
     #[test]

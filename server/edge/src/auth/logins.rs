@@ -21,6 +21,7 @@ use rookery_metadata::{Login, LoginFrom, LoginKey, LoginRules, MAX_CLIENT_ID_BYT
 use serde_json::Value;
 pub use token::check_token;
 pub(super) use token::id_of_token;
+pub(crate) use token::{claim, signed_claims};
 
 use super::admits::Denied;
 

@@ -32,7 +32,10 @@ pub use certificates::{
 };
 pub use client_ids::{chosen_client_id, derived_client_id, new_client_id};
 pub use expiration::{Lifetime, effective_lifetime};
-pub use hashes::{BadHash, GoodPasswords, PasswordHash, algorithm_of_hash, hash_password, hash_text};
+pub use hashes::{
+    BadHash, DEFAULT_ROUNDS, GoodPasswords, PASSWORD_ROUNDS, PasswordHash, algorithm_of_hash, hash_password, hash_text,
+    password_rounds,
+};
 pub use headers::{Headers, seal_headers, unseal_headers};
 pub use hubs::{access_key, new_access_key, outdated_access_keys, reseal_access_key, still_in_hub};
 pub use identities::{anonymous, owner, user, user_acl};
@@ -47,6 +50,7 @@ pub use links::LinkSecrets;
 pub use logins::{
     LoginMemory, LoginRequest, ServerAnswer, algorithm_name, check_token, login_keys, question, read_answer,
 };
+pub(crate) use logins::{claim, signed_claims};
 pub use passwords::{
     DELETED_AT_ONCE, Seed, deletion, is_stored_revoked, issued_passwords, new_passwords, owner_of_password,
     start_of_hash, stored_id, stored_named, unusable, with_id,

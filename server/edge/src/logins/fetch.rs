@@ -9,11 +9,13 @@ use parking_lot::Mutex;
 use rookery_base::backoff::Backoff;
 use rookery_base::clock::{Moment, SharedClock};
 use rookery_base::consensus::SharedConsensus;
-use rookery_base::ids::BrokerId;
-use rookery_metadata::{CommandBody, LoginFrom, LoginKey, Metadata, Outcome, RulesChange, State};
+use rookery_base::ids::{BrokerId, GroupId};
+use rookery_metadata::{
+    Administer, CommandBody, LoginFrom, LoginKey, Metadata, Outcome, RulesChange, SsoChange, State,
+};
 use tokio::sync::Mutex as AsyncMutex;
 
-use super::refresh::refresh_regularly;
+use super::refresh::{EVERY, refresh_regularly};
 use crate::auth::login_keys;
 use crate::outbound::{Method, Outbound, Request};
 
@@ -42,13 +44,42 @@ pub async fn fetch_keys(outbound: &Outbound, url: &str) -> Result<Vec<LoginKey>,
     login_keys(text).map_err(|why| format!("the key set cannot be used: {why}"))
 }
 
-/// Keeps the key sets of all brokers fresh.
+/// Who trusts a key set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum KeyOwner {
+    /// A broker, for the tokens of its clients.
+    Broker(BrokerId),
+    /// The cluster, for single sign-on.
+    Sso,
+}
+
+impl KeyOwner {
+    /// The URL of the set and the stored keys, if the set has a URL.
+    fn stored(self, state: &State) -> Option<(&str, &[LoginKey])> {
+        match self {
+            Self::Broker(broker) => match &state.login(broker)?.rules.from {
+                LoginFrom::Tokens(rules) => Some((rules.url.as_ref()?, &rules.keys)),
+                LoginFrom::Url(_) => None,
+            },
+            Self::Sso => state.sso_provider().map(|it| (it.keys_url.as_str(), it.keys.as_slice())),
+        }
+    }
+
+    fn command(self, url: String, keys: Vec<LoginKey>) -> CommandBody {
+        match self {
+            Self::Broker(broker) => CommandBody::Rules(RulesChange::SetLoginKeys { broker, url, keys }),
+            Self::Sso => CommandBody::Administer(Administer::Sso(SsoChange::SetKeys(url, keys))),
+        }
+    }
+}
+
+/// Keeps all key sets fresh.
 pub struct KeySets {
     outbound: Arc<Outbound>,
     metadata: Metadata,
     clock: SharedClock,
-    /// When the set of a broker was last fetched because of an unknown key.
-    fetched: Mutex<HashMap<BrokerId, Arc<AsyncMutex<Option<Fetch>>>>>,
+    /// When a set was last fetched because of an unknown key.
+    fetched: Mutex<HashMap<KeyOwner, Arc<AsyncMutex<Option<Fetch>>>>>,
 }
 
 #[derive(Clone, Copy)]
@@ -63,15 +94,15 @@ impl KeySets {
         Self { outbound, metadata, clock, fetched: Mutex::default() }
     }
 
-    /// Fetches the set of `broker` because a token has an unknown key. Many clients share one request, which begins
+    /// Fetches the set of `owner` because a token has an unknown key. Many clients share one request, which begins
     /// after they came. Returns when this node has the new keys.
-    pub async fn find_new_key(&self, broker: BrokerId) {
+    pub async fn find_new_key(&self, owner: KeyOwner) {
         let came = self.clock.now();
         let last = {
             let mut fetched = self.fetched.lock();
             let view = self.metadata.view();
-            fetched.retain(|broker, _| view.login(*broker).is_some());
-            fetched.entry(broker).or_default().clone()
+            fetched.retain(|owner, _| owner.stored(&view).is_some());
+            fetched.entry(owner).or_default().clone()
         };
         let mut last = last.lock().await;
         if last.is_none_or(|it| it.began < came) {
@@ -80,7 +111,7 @@ impl KeySets {
             tokio::time::sleep(due.since(self.clock.now())).await;
             *last =
                 Some(Fetch { began: self.clock.now(), in_a_row: recent.map_or(1, |it| it.in_a_row.saturating_add(1)) });
-            self.refresh(broker).await;
+            self.refresh(owner).await;
         }
     }
 
@@ -88,40 +119,46 @@ impl KeySets {
     /// namespace's sets in sequence. So URLs that do not answer delay only their own namespace.
     pub async fn keep_fresh(self: Arc<Self>, consensus: SharedConsensus) {
         // At most one task for each namespace. They end when this future is dropped.
-        let has_url = |state: &State, broker| {
-            state
-                .login(broker)
-                .is_some_and(|it| matches!(&it.rules.from, LoginFrom::Tokens(rules) if rules.url.is_some()))
-        };
+        let has_url = |state: &State, broker| KeyOwner::Broker(broker).stored(state).is_some();
         let refresh = |broker| {
             let sets = self.clone();
-            async move { sets.refresh(broker).await }
+            async move { sets.refresh(KeyOwner::Broker(broker)).await }
         };
-        refresh_regularly(&self.metadata, consensus, has_url, refresh).await;
-    }
-
-    async fn refresh(&self, broker: BrokerId) {
-        let Some(login) = self.metadata.view().login(broker).cloned() else { return };
-        let LoginFrom::Tokens(rules) = &login.rules.from else { return };
-        let Some(url) = &rules.url else { return };
-        let keys = match fetch_keys(&self.outbound, url).await {
-            Ok(keys) => keys,
-            Err(why) => {
-                return tracing::warn!(%broker, %why, "cannot fetch a broker's JWT key set (JWKS); the last one stays");
+        let of_sso = async {
+            loop {
+                tokio::time::sleep(EVERY).await;
+                if consensus.status(GroupId::METADATA).leads {
+                    self.refresh(KeyOwner::Sso).await;
+                }
             }
         };
-        if same_keys(&keys, &rules.keys) {
+        tokio::join!(refresh_regularly(&self.metadata, consensus.clone(), has_url, refresh), of_sso);
+    }
+
+    async fn refresh(&self, owner: KeyOwner) {
+        let stored = owner.stored(&self.metadata.view()).map(|(url, keys)| (url.to_owned(), keys.to_vec()));
+        let Some((url, old)) = stored else { return };
+        let (broker, whose) = match owner {
+            KeyOwner::Broker(broker) => (Some(tracing::field::display(broker)), "a broker's"),
+            KeyOwner::Sso => (None, "the sign-in provider's"),
+        };
+        let keys = match fetch_keys(&self.outbound, &url).await {
+            Ok(keys) => keys,
+            Err(why) => {
+                return tracing::warn!(broker, %why, "cannot fetch {whose} JWT key set (JWKS); the last one stays");
+            }
+        };
+        if same_keys(&keys, &old) {
             return;
         }
         let count = keys.len();
-        let change = RulesChange::SetLoginKeys { broker, url: url.clone(), keys };
-        match self.metadata.propose(CommandBody::Rules(change)).await {
-            Ok((_, Outcome::Refused(why))) => tracing::warn!(%broker, %why, "the new key set of a broker is refused"),
+        match self.metadata.propose(owner.command(url, keys)).await {
+            Ok((_, Outcome::Refused(why))) => tracing::warn!(broker, %why, "{whose} new key set is refused"),
             Ok((index, _)) => {
-                tracing::info!(%broker, keys = count, "a broker's JWT key set (JWKS) has changed");
+                tracing::info!(broker, keys = count, "{whose} JWT key set (JWKS) has changed");
                 let _ = self.metadata.wait_applied(index).await;
             }
-            Err(error) => tracing::warn!(%broker, %error, "the new key set of a broker is not stored yet"),
+            Err(error) => tracing::warn!(broker, %error, "{whose} new key set is not stored yet"),
         }
     }
 }

@@ -11,6 +11,6 @@ mod refresh;
 mod tests;
 
 pub use ask::{LONGEST_ASK, ask};
-pub use fetch::{KeySets, fetch_keys};
+pub use fetch::{KeyOwner, KeySets, fetch_keys};
 pub use quotas::{LoginQuotas, TURN, Waiting};
 pub use refresh::refresh_regularly;

@@ -75,8 +75,12 @@ impl Authority {
 /// The change together with its record for the audit log.
 fn audited(request: &JoinRequest, change: CommandBody) -> CommandBody {
     let address = Some(request.from.ip().to_canonical());
-    let origin =
-        Origin { token: None, name: "holder of a join token".to_owned(), address, protocol: AdminProtocol::Join };
+    let origin = Origin {
+        name: "holder of a join token".to_owned(),
+        address,
+        protocol: AdminProtocol::Join,
+        ..Origin::default()
+    };
     let (action, subject) = ("join".to_owned(), request.name.clone());
     let event = AuditEvent { origin, action, subject, ..AuditEvent::default() };
     CommandBody::Administer(Administer::Audited { event, change: Box::new(change) })

@@ -270,6 +270,12 @@ pub(super) fn sealed_for(from: &Sealer, to: &Sealer, rng: &dyn Rng, mut entry: E
         let secrets = secrets.map_err(|error| format!("cannot decrypt the secrets of bridge {name}: {error}"))?;
         server.secrets = secrets.seal(*id, to, rng);
     }
+    if let Entry::Sso(rookery_metadata::SsoChange::SetProvider(Some(provider))) = &mut entry
+        && let Some(sealed) = &mut provider.sealed_secret
+    {
+        let resealed = rookery_edge::sso::reseal_secret(sealed, from, to, rng);
+        *sealed = resealed.map_err(|error| format!("cannot decrypt the client secret for single sign-on: {error}"))?;
+    }
     if let Entry::Hub(hub) = &mut entry {
         for key in &mut hub.keys {
             let sealed = reseal_access_key(hub.broker, key, from, to, rng);

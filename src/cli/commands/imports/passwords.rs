@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use rookery_base::rng::SystemRng;
-use rookery_edge::auth::{BadHash, PasswordHash, hash_password};
+use rookery_edge::auth::{BadHash, DEFAULT_ROUNDS, PasswordHash, hash_password};
 
+use super::Choices;
 use super::conf::Line;
 
 /// The hash of each user that can log in. Messages never repeat a line, which may be a password.
-pub fn read(lines: &[Line], takes_plain: bool, left_out: &mut Vec<String>) -> Result<BTreeMap<String, String>, String> {
+pub fn read(lines: &[Line], choices: &Choices, left_out: &mut Vec<String>) -> Result<BTreeMap<String, String>, String> {
     let mut hashes = BTreeMap::new();
     let mut seen = BTreeMap::new();
     for line in lines {
@@ -22,8 +23,8 @@ pub fn read(lines: &[Line], takes_plain: bool, left_out: &mut Vec<String>) -> Re
             checked_hash(secret).map_err(|why| line.says(why))?
         } else if PasswordHash::parse(secret).is_ok() {
             Err("mosquitto refuses this kind of hash; `rookery user create --hash` takes it".to_owned())
-        } else if takes_plain {
-            Ok(hash_password(secret, &SystemRng))
+        } else if choices.plain_passwords {
+            Ok(hash_password(secret, choices.password_rounds.unwrap_or(DEFAULT_ROUNDS), &SystemRng))
         } else {
             Err("mosquitto refuses a password that is not hashed; --plain-passwords imports it".to_owned())
         };

@@ -172,7 +172,7 @@ impl Plan {
             None => Rights::all(),
         };
         if let Some(name) = &rules.passwords {
-            for (name, hash) in passwords::read(&lines(files, name)?, choices.plain_passwords, &mut self.left_out)? {
+            for (name, hash) in passwords::read(&lines(files, name)?, choices, &mut self.left_out)? {
                 self.users.push(ImportedUser { topics: topics.remove(&name), name, hash });
             }
         }

@@ -1,6 +1,7 @@
 //! Users in a CSV file, with plain passwords or with the hashes that EMQX exports.
 
 use std::collections::HashMap;
+use std::num::NonZeroU32;
 
 use clap::Args;
 use rookery_admin::resources::users::actions::checked;
@@ -56,7 +57,12 @@ impl Hashing {
 ///
 /// # Errors
 /// What is wrong, and in which line.
-pub fn read_users(bytes: &[u8], hashing: &Hashing, topics: Option<&Topics>) -> Result<Vec<ImportedUser>, String> {
+pub fn read_users(
+    bytes: &[u8],
+    hashing: &Hashing,
+    rounds: NonZeroU32,
+    topics: Option<&Topics>,
+) -> Result<Vec<ImportedUser>, String> {
     let table = Table::read(bytes, NAME)?;
     let [name, hash, password, salt] =
         [NAME, &["passwordhash", "hash"], &["password"], &["salt"]].map(|it| table.column(it));
@@ -90,8 +96,9 @@ pub fn read_users(bytes: &[u8], hashing: &Hashing, topics: Option<&Topics>) -> R
         .enumerate()
         .filter(|(at, it)| ![Some(name), Some(secret), salt].contains(&Some(*at)) && !it.is_empty());
     unused.for_each(|(_, column)| tell(&format!("the column {} is not imported", plain(column))));
-    let hashed =
-        |(user, secret)| if is_plain { ImportedUser { hash: hash_password(secret, &SystemRng), ..user } } else { user };
+    let hashed = |(user, secret)| {
+        if is_plain { ImportedUser { hash: hash_password(secret, rounds, &SystemRng), ..user } } else { user }
+    };
     if users.is_empty() { Err("it has no users".to_owned()) } else { Ok(users.into_iter().map(hashed).collect()) }
 }
 
@@ -127,7 +134,7 @@ mod tests {
 
     fn read(text: &str, hash: &str, position: &str) -> Result<Vec<ImportedUser>, String> {
         let [hash, salt_position] = [hash, position].map(|it| Some(it.to_owned()).filter(|it| !it.is_empty()));
-        read_users(text.as_bytes(), &Hashing { hash, salt_position, iterations: Some(7) }, None)
+        read_users(text.as_bytes(), &Hashing { hash, salt_position, iterations: Some(7) }, NonZeroU32::MIN, None)
     }
 
     #[test]

@@ -38,7 +38,7 @@ fn operation(route: &Route, result: Value) -> Value {
     let account = route.path.contains("{account}").then_some(&ACCOUNT);
     let in_url = account.into_iter().chain(&route.fields).filter(|field| field.place != Place::Body);
     let mut parameters: Vec<Value> = in_url.map(parameter).collect();
-    if route.method != "GET" {
+    if route.method != "GET" && !route.public {
         parameters.push(json!({
             "name": "Idempotency-Key",
             "in": "header",
@@ -64,6 +64,9 @@ fn operation(route: &Route, result: Value) -> Value {
             "5XX": refused("The cluster cannot do this now. `errors` says whether it may have been done."),
         },
     });
+    if route.public {
+        operation["security"] = json!([]);
+    }
     if let Some(body) = body(&route.fields) {
         operation["requestBody"] = body;
     }

@@ -99,6 +99,8 @@ pub struct Route {
     pub etag: bool,
     /// An option: the request may have such a tag as `if-match`.
     pub if_match: bool,
+    /// An option: the request needs no API token.
+    pub public: bool,
     /// The schema of the result.
     pub schema: fn(&mut Map<String, Value>) -> Value,
     pub is_paged: bool,
@@ -129,6 +131,7 @@ impl Route {
             fields,
             etag: false,
             if_match: false,
+            public: false,
             schema: T::schema,
             is_paged: T::PAGED,
             run: Arc::new(move |call, given| run(call, given).map(shown).boxed()),
@@ -149,7 +152,7 @@ pub(super) async fn respond(routes: Arc<[Route]>, request: Routed, body: Body) -
 async fn answer(routes: &[Route], request: Routed, body: Body) -> Result<Response, Failure> {
     let is_head = request.parts.method == Method::HEAD;
     let route = with_method(routes, if is_head { "GET" } else { request.parts.method.as_str() })?;
-    let token = request.bearer().ok_or_else(|| {
+    let token = request.bearer().or(route.public.then_some("")).ok_or_else(|| {
         request.service.0.refused.count(Why::Missing);
         Failure::new(NO_TOKEN, "no API token: send it as `authorization: Bearer TOKEN`")
     })?;

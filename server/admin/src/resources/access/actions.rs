@@ -1,6 +1,7 @@
 //! Actions on a broker's rules for users, anonymous clients and certificates.
 
 use rookery_base::topics::{DOLLAR_TOPICS, TopicRules, Variables};
+use rookery_edge::auth::{PASSWORD_ROUNDS, password_rounds};
 use rookery_edge::revocation_lists::{Source, authority_of, changes, fetch_lists, read_lists};
 use rookery_metadata::{AccessChange, AccessPatch, Anonymous, CommandBody, RevocationList};
 use rookery_proto::admin::{self, BrokerAccess};
@@ -20,6 +21,10 @@ pub async fn describe(call: Call, r: admin::DescribeAccessRequest) -> ApiResult<
 
 pub async fn update(call: Call, r: admin::UpdateAccessRequest) -> ApiResult<BrokerAccess> {
     let target = BrokerRef::parse(&r.namespace, &r.broker)?;
+    if r.password_rounds.is_some_and(|rounds| !PASSWORD_ROUNDS.contains(&rounds)) {
+        let (min, max) = PASSWORD_ROUNDS.into_inner();
+        return Err(ApiError::invalid(format!("password_rounds must be between {min} and {max}")));
+    }
     let patch = AccessPatch {
         user_topics: topics_change(r.user_topics, r.no_user_topics)?,
         anonymous: anonymous(topics_change(r.anonymous_topics, r.no_anonymous_topics)?, r.anonymous_any_name)?,
@@ -29,6 +34,8 @@ pub async fn update(call: Call, r: admin::UpdateAccessRequest) -> ApiResult<Brok
         trusts_proxy: r.certificates_from_proxy,
         drops_forbidden: word("forbidden", &r.forbidden, FORBIDDEN)?,
         shares_sessions: r.share_sessions,
+        password_rounds: r.password_rounds,
+        upgrades_hashes: r.upgrade_hashes,
     };
     let about = |it: &Caller| audit(it.about_broker(&target), &patch);
     let caller = call.change(Access::USER, "update access", &r.request_id, about).await?;
@@ -99,6 +106,8 @@ fn audit(about: About, patch: &AccessPatch) -> About {
         .setting("certificates_from_proxy", patch.trusts_proxy)
         .setting("forbidden", patch.drops_forbidden.map(|drops| name_of(drops, FORBIDDEN)))
         .setting("share_sessions", patch.shares_sessions)
+        .setting("password_rounds", patch.password_rounds)
+        .setting("upgrade_hashes", patch.upgrades_hashes)
 }
 
 fn message(caller: &Caller, target: &BrokerRef) -> ApiResult<BrokerAccess> {
@@ -121,6 +130,8 @@ fn message(caller: &Caller, target: &BrokerRef) -> ApiResult<BrokerAccess> {
         certificates_version_1: rules.admits_version_1,
         certificates_from_proxy: rules.trusts_proxy,
         share_sessions: rules.shares_sessions,
+        password_rounds: password_rounds(state, broker).get(),
+        upgrade_hashes: rules.upgrades_hashes,
         forbidden: name_of(rules.drops_forbidden, FORBIDDEN).to_owned(),
         users: state.user_count(broker) as u64,
         crls: state.revocation_lists(broker).iter().map(crl).collect(),

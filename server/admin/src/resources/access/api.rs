@@ -1,5 +1,6 @@
 //! The rules for users, anonymous clients and certificates in gRPC, REST and JSON.
 
+use rookery_edge::auth::PASSWORD_ROUNDS;
 use rookery_proto::admin;
 use serde_json::Value;
 
@@ -46,10 +47,16 @@ view!(admin::BrokerAccess as "BrokerAccess", |it| {
     share_sessions,
     /// `refuse` forbidden subscriptions and publishes, or `drop` their messages as mosquitto does.
     forbidden,
+    /// Rounds of PBKDF2-SHA256 for new passwords of users.
+    password_rounds,
+    /// A weaker hash is replaced when its user logs in.
+    upgrade_hashes,
     /// How many users the broker has.
     users,
     crls,
 });
+
+const ROUNDS: Kind = Kind::Number { min: *PASSWORD_ROUNDS.start() as u64, max: *PASSWORD_ROUNDS.end() as u64 };
 
 pub const TOPICS: Kind = Kind::Object(&[
     body("publish", Kind::Filters, "What a client may publish to."),
@@ -96,6 +103,8 @@ pub fn register(catalog: &mut Catalog) {
                 "A certificate counts if a PROXY header says that the proxy has verified it."),
             share_sessions: body("share_sessions", Kind::Flag,
                 "One identity may take over and resume the sessions of another."),
+            password_rounds: body("password_rounds", ROUNDS, "Rounds of PBKDF2-SHA256 for new passwords of users."),
+            upgrade_hashes: body("upgrade_hashes", Kind::Flag, "A weaker hash is replaced when its user logs in."),
             forbidden: body("forbidden", Kind::Word(&["refuse", "drop"]),
                 "`refuse` forbidden subscriptions and publishes, or `drop` their messages as mosquitto does."),
         });

@@ -41,6 +41,11 @@ pub async fn read(call: Call, r: admin::ReadAuditRequest) -> ApiResult<admin::Re
 }
 
 fn may_read(caller: &Caller, record: &AuditRecord) -> bool {
+    if let Some(own) = caller.grant.broker {
+        // A refusal of somebody who sees more may name another broker.
+        let may_name_others = matches!(record.ended, Ended::Refused(_)) && !record.event.origin.has_one_broker;
+        return record.event.broker == Some(own) && !may_name_others;
+    }
     match (caller.scope, caller.grant.namespace) {
         (Scope::All, None) => true,
         (Scope::Account(own), None) => record.event.account == Some(own),
@@ -55,6 +60,7 @@ fn message(number: u64, record: &AuditRecord) -> admin::AuditRecord {
         Ended::Created(created) => ("done", String::new(), id(&created)),
         Ended::Refused(why) => ("refused", why, String::new()),
     };
+    let person = event.origin.person.unwrap_or_default();
     admin::AuditRecord {
         number,
         at: rfc3339(at),
@@ -68,6 +74,8 @@ fn message(number: u64, record: &AuditRecord) -> admin::AuditRecord {
         outcome: outcome.to_owned(),
         reason,
         created,
+        oidc_issuer: person.issuer,
+        oidc_subject: person.subject,
     }
 }
 

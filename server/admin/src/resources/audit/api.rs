@@ -12,8 +12,12 @@ use crate::api::view::{OrNull, Time, view};
 view!(admin::AuditRecord as "AuditRecord", |it| {
     number,
     at: Time,
-    /// The name of the API token.
+    /// The name of the person or the API token.
     who,
+    /// The `iss` claim of the person, if they signed in by OpenID Connect.
+    oidc_issuer: OrNull,
+    /// Their `sub` claim.
+    oidc_subject: OrNull,
     /// The ID of the API token.
     token: OrNull,
     address: OrNull,

@@ -10,7 +10,7 @@ use rookery_query::backlogs::FindBacklog;
 use rookery_shard::{Backlog, ClaimKey, Drops};
 
 use crate::api::parse::{BrokerRef, name_in, word};
-use crate::api::{ApiError, ApiResult, Caller, broker_by_id};
+use crate::api::{ApiError, ApiResult, Caller};
 
 /// What a backlog belongs to.
 #[derive(Clone, Debug)]
@@ -67,7 +67,7 @@ impl Owner {
                 let link = state.find_link(broker, name)?;
                 let mut parts = vec![session(broker, link.client_id())];
                 if let Remote::Broker(other) = link.remote
-                    && broker_by_id(state, other).is_ok_and(|(namespace, _)| caller.covers(namespace))
+                    && caller.covers_broker(other)
                 {
                     parts.push(session(other, link.client_id()));
                 }

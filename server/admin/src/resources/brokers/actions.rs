@@ -34,7 +34,7 @@ pub async fn create(call: Call, r: admin::CreateBrokerRequest) -> ApiResult<admi
         let about = cut_off.audit(home::audit(about, home.as_ref()));
         hook.audit(with_limits(about.secret("on_publish", !r.on_publish_url.is_empty()), Some(preset), &limits))
     };
-    let caller = call.change(Access::USER, "create broker", &r.request_id, about).await?;
+    let caller = call.change(Access::USER.of_namespace(), "create broker", &r.request_id, about).await?;
     hook.check()?;
     limits::check_large(&caller, &limits)?;
     let mut settings = BrokerSettings {
@@ -106,6 +106,10 @@ pub async fn update(call: Call, r: admin::UpdateBrokerRequest) -> ApiResult<admi
         let broker = caller.broker(&target)?;
         let id = *updated.insert(broker.id);
         patch.name = name.filter(|name| broker.name != *name);
+        if patch.name.is_some() {
+            // Names belong to the namespace, and a refusal would reveal those of its other brokers.
+            caller.namespace(&target.namespace)?;
+        }
         let url = patch.on_publish.as_ref().unwrap_or(&broker.settings.on_publish);
         patch.on_publish_headers = checked_headers(&caller, id, url.as_deref(), &r.on_publish_headers)?;
         let seconds = || cut_off.seconds(caller.state.cut_off_limit(id).as_secs());
@@ -133,7 +137,9 @@ pub async fn update(call: Call, r: admin::UpdateBrokerRequest) -> ApiResult<admi
 pub async fn list(call: Call, r: admin::ListBrokersRequest) -> ApiResult<Listed<admin::Broker>> {
     let namespace = parse::namespace(&r.namespace)?;
     let caller = call.read(Access::VIEWER).await?;
-    let (state, list) = (&caller.state, (List::Brokers, Within::Namespace(caller.namespace(&namespace)?.id)));
+    let state = &caller.state;
+    let namespace = Within::Namespace(caller.known_namespace(&namespace)?.id);
+    let list = (List::Brokers, caller.grant.broker.map_or(namespace, Within::Broker));
     let page = caller.page(&r.after, r.most).of_list(state, list, |id| state.broker(BrokerId(id)))?;
     page.try_map(|broker| message(&caller, broker.id))
 }
@@ -146,7 +152,8 @@ pub async fn describe(call: Call, r: admin::DescribeBrokerRequest) -> ApiResult<
 
 pub async fn delete(call: Call, r: admin::DeleteBrokerRequest) -> ApiResult<()> {
     let (call, target) = (call.if_unchanged(&r.unchanged_since)?, BrokerRef::parse(&r.namespace, &r.broker)?);
-    let caller = call.change(Access::USER, "delete broker", &r.request_id, |it| it.about_broker(&target)).await?;
+    let caller =
+        call.change(Access::USER.of_namespace(), "delete broker", &r.request_id, |it| it.about_broker(&target)).await?;
     caller.restrict(|| Ok(CommandBody::DeleteBroker { id: caller.broker(&target)?.id })).await
 }
 

@@ -30,7 +30,7 @@ impl Tenant {
 
     fn find(&self, caller: &Caller) -> ApiResult<CeilingScope> {
         match self {
-            Self::Namespace(target) => Ok(CeilingScope::Namespace(caller.namespace(target)?.id)),
+            Self::Namespace(target) => Ok(CeilingScope::Namespace(caller.known_namespace(target)?.id)),
             Self::Account(id) if caller.scope.covers(*id) && caller.state.account(*id).is_some() => {
                 Ok(CeilingScope::Account(*id))
             }

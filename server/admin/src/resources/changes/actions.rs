@@ -66,6 +66,7 @@ fn may_see(caller: &Caller, revision: &Revision) -> bool {
         Within::Cluster => true,
         Within::Account(own) => revision.account == Some(own),
         Within::Namespace(own) => revision.namespace.as_ref().is_some_and(|(id, _)| *id == own),
+        Within::Broker(own) => revision.broker_id == Some(own),
     };
     is_covered && (revision.kind != RevisedKind::Token || caller.grant.role == Role::Admin)
 }

@@ -46,10 +46,11 @@ impl Owners {
         let brokers_of = |namespace: NamespaceId| state.brokers_of(namespace).map(|broker| broker.id);
         let mut brokers: Vec<_> = match self {
             Self::Broker(broker) => vec![caller.broker(broker)?.id],
-            Self::Namespace(namespace) => brokers_of(caller.namespace(namespace)?.id).collect(),
+            Self::Namespace(namespace) => brokers_of(caller.known_namespace(namespace)?.id).collect(),
             Self::All if caller.scope == Scope::All && caller.grant.namespace.is_none() => return Ok(None),
-            Self::All => state.namespaces().filter(|it| caller.covers(it)).flat_map(|it| brokers_of(it.id)).collect(),
+            Self::All => state.brokers().map(|broker| broker.id).collect(),
         };
+        brokers.retain(|broker| caller.covers_broker(*broker));
         brokers.sort();
         Ok(Some(brokers))
     }

@@ -32,10 +32,12 @@ pub fn register(catalog: &mut Catalog) {
         create_link(CreateConsoleLinkRequest) -> ConsoleLink;
     });
     routes! { catalog, admin:
-        /// Makes a link that signs in to the console with the API token of this request.
+        /// Makes a link that signs in to the console with the rights of this request.
         POST ROOT "/console_links", createConsoleLink: create_link(CreateConsoleLinkRequest {
             expiration: body("expiration", Kind::Number { min: 1, max: MAX_LINK_S },
                 "How long it works, seconds; 300 if it is not given."),
+            person: body("person", Kind::Text,
+                "Who will use it. They get a session with this name instead of your API token. Needs the role `admin`."),
         });
     }
     catalog.endpoints.extend(["/", "/console", "/console/{*file}"].map(|path| Endpoint::new(path, respond)));

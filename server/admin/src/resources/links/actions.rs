@@ -43,7 +43,9 @@ pub async fn create(call: Call, r: CreateLinkRequest) -> ApiResult<admin::Link> 
     let given = creation::destination(&r);
     let about = |it: &Caller| {
         let rules = rules::summary(&creation::given_rules(&r));
-        it.about_broker(&of).with(format!("name={name}, {rules}, to={}", destination(&given)))
+        it.about_broker(&of)
+            .with(format!("name={name}, {rules}, to={}", destination(&given)))
+            .naming_other_broker(!r.to_broker.is_empty())
     };
     let caller = call.change(Access::USER, "create link", &r.request_id, about).await?;
     let (id, broker) = (LinkId(caller.rng.u128()), caller.broker(&of)?.id);
@@ -93,7 +95,8 @@ fn remote(caller: &Caller, id: LinkId, r: &UpdateLinkRequest, before: Option<&Li
 
 pub async fn list(call: Call, r: admin::ListLinksRequest) -> ApiResult<Listed<admin::Link>> {
     let of = BrokerRef::parse(&r.namespace, &r.broker)?;
-    let caller = call.read(Access::VIEWER).await?;
+    // Incoming links belong to other brokers.
+    let caller = call.read(if r.incoming { Access::VIEWER.of_namespace() } else { Access::VIEWER }).await?;
     let broker = caller.broker(&of)?.id;
     let is_listed =
         |link: &Link| if r.incoming { link.remote == Remote::Broker(broker) } else { link.broker == broker };
@@ -124,7 +127,9 @@ pub async fn update(call: Call, r: UpdateLinkRequest) -> ApiResult<admin::Link> 
             r.state_local_only.map(|it| format!("state_local_only={it}")),
             (!r.clean_session.is_empty()).then(|| format!("clean_session={}", r.clean_session)),
         ];
-        it.about_broker(&of).with(Vec::from_iter(changes.into_iter().flatten()).join(", "))
+        it.about_broker(&of)
+            .with(Vec::from_iter(changes.into_iter().flatten()).join(", "))
+            .naming_other_broker(!r.to_broker.is_empty())
     };
     let caller = call.change(Access::USER, "update link", &r.request_id, about).await?;
     let link = caller.state.find_link(caller.broker(&of)?.id, &name)?;
@@ -278,7 +283,7 @@ impl Seen {
 
 /// `None` if the caller cannot see it.
 fn name_of_broker(caller: &Caller, id: BrokerId) -> Option<String> {
-    let (namespace, broker) = broker_by_id(&caller.state, id).ok().filter(|(namespace, _)| caller.covers(namespace))?;
+    let (namespace, broker) = broker_by_id(&caller.state, id).ok().filter(|(_, it)| caller.covers_broker(it.id))?;
     Some(format!("{}/{}", namespace.name, broker.name))
 }
 
@@ -307,7 +312,8 @@ fn message(caller: &Caller, link: &Link, seen: &Seen) -> admin::Link {
     };
     let (to, client_id, is_mqtt_311) = match &link.remote {
         Remote::Broker(id) => {
-            (name_of_broker(caller, *id).unwrap_or(id.to_string()), link.client_id().to_string(), false)
+            let hidden = if caller.grant.broker.is_some() { "another broker".to_owned() } else { id.to_string() };
+            (name_of_broker(caller, *id).unwrap_or(hidden), link.client_id().to_string(), false)
         }
         Remote::Server(it) => (caller.shown_url(&it.url), it.client_id.clone(), it.is_mqtt_311),
     };

@@ -32,7 +32,7 @@ pub async fn list(call: Call, r: admin::ListNamespacesRequest) -> ApiResult<List
     let within = match (account, caller.within()) {
         (Some(asked), _) if !caller.scope.covers(asked) => return Ok(Listed::default()),
         (Some(asked), Within::Cluster) => Within::Account(asked),
-        (_, own) => own,
+        (_, own) => caller.grant.namespace.map_or(own, Within::Namespace),
     };
     let (state, page) = (&caller.state, caller.page(&r.after, r.most));
     let page = page.of_list(state, (List::Namespaces, within), |id| state.namespace(NamespaceId(id)))?;
@@ -42,7 +42,7 @@ pub async fn list(call: Call, r: admin::ListNamespacesRequest) -> ApiResult<List
 pub async fn describe(call: Call, r: admin::DescribeNamespaceRequest) -> ApiResult<admin::Namespace> {
     let target = parse::namespace(&r.namespace)?;
     let caller = call.read(Access::VIEWER).await?;
-    Ok(message(&caller, caller.namespace(&target)?))
+    Ok(message(&caller, caller.known_namespace(&target)?))
 }
 
 pub async fn delete(call: Call, r: admin::DeleteNamespaceRequest) -> ApiResult<()> {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use rookery_base::blocking::run_blocking;
 use rookery_base::level::Level;
-use rookery_edge::auth::{MAX_TOKEN_BYTES, PasswordHash, algorithm_of_hash, hash_password};
+use rookery_edge::auth::{MAX_TOKEN_BYTES, PasswordHash, algorithm_of_hash, hash_password, password_rounds};
 use rookery_metadata::{AccessChange, CommandBody, Position, User};
 use rookery_proto::admin;
 
@@ -22,7 +22,7 @@ pub async fn create(call: Call, r: admin::CreateUserRequest) -> ApiResult<admin:
     User::default().check(&r.name)?;
     let about = |it: &Caller| it.about_broker(&of).setting("name", Some(&r.name));
     let caller = call.change(Access::USER, "create user", &r.request_id, about).await?;
-    let user = User::new(new_hash(&caller, &r.password, &r.hash)?, topics.map(Arc::new));
+    let user = User::new(new_hash(&caller, &of, &r.password, &r.hash).await?, topics.map(Arc::new));
     shown(&apply(&caller, &of, AccessChange::CreateUser(r.name.as_str().into(), user)).await?, &of, &r.name)
 }
 
@@ -33,7 +33,7 @@ pub async fn update(call: Call, r: admin::UpdateUserRequest) -> ApiResult<admin:
         about.secret("password", !r.password.is_empty() || !r.hash.is_empty())
     };
     let caller = call.change(Access::USER, "update user", &r.request_id, about).await?;
-    let (hash, topics) = (new_hash(&caller, &r.password, &r.hash)?, topics.map(|new| new.map(Arc::new)));
+    let (hash, topics) = (new_hash(&caller, &of, &r.password, &r.hash).await?, topics.map(|new| new.map(Arc::new)));
     shown(&apply(&caller, &of, AccessChange::UpdateUser(r.name.as_str().into(), hash, topics)).await?, &of, &r.name)
 }
 
@@ -101,10 +101,15 @@ async fn apply(caller: &Writer, of: &BrokerRef, change: AccessChange) -> ApiResu
     caller.apply(|| Ok(CommandBody::Access(caller.broker(of)?.id, change.into()))).await
 }
 
-fn new_hash(caller: &Caller, password: &str, hash: &str) -> ApiResult<Option<Arc<str>>> {
+async fn new_hash(caller: &Caller, of: &BrokerRef, password: &str, hash: &str) -> ApiResult<Option<Arc<str>>> {
     match (password.len(), hash) {
         (0, hash) => check_known(caller, hash).and_then(|()| given_hash(hash)),
-        (..=MAX_TOKEN_BYTES, "") => Ok(Some(run_blocking(|| hash_password(password, caller.rng.as_ref())).into())),
+        (..=MAX_TOKEN_BYTES, "") => {
+            let broker = caller.broker(of)?.id;
+            let rounds = password_rounds(&caller.state, broker);
+            let _turn = caller.service().hashing().take(caller.state.holder(broker), 1).await;
+            Ok(Some(run_blocking(|| hash_password(password, rounds, caller.rng.as_ref())).into()))
+        }
         (_, "") => Err(ApiError::invalid(format!("a password has at most {MAX_TOKEN_BYTES} bytes"))),
         _ => Err(ApiError::invalid("give either a password or its hash")),
     }
@@ -136,5 +141,6 @@ fn shown(caller: &Caller, of: &BrokerRef, name: &str) -> ApiResult<admin::User> 
 
 fn message(name: &str, User { hash, topics, .. }: &User) -> admin::User {
     let algorithm = algorithm_of_hash(hash.as_deref().unwrap_or_default()).to_owned();
-    admin::User { name: name.to_owned(), algorithm, topics: topics.as_deref().map(topics_message) }
+    let rounds = hash.as_deref().and_then(|hash| PasswordHash::parse(hash).ok()?.rounds());
+    admin::User { name: name.to_owned(), algorithm, rounds, topics: topics.as_deref().map(topics_message) }
 }

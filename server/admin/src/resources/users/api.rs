@@ -15,6 +15,8 @@ view!(admin::User as "User", |it| {
     name,
     /// How its password is hashed. Null: it has none.
     algorithm: OrNull,
+    /// The rounds of its hash, if that is PBKDF2.
+    rounds,
     /// Its own topics. Null: it has only those of every user.
     topics,
 });

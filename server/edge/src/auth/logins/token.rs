@@ -92,11 +92,16 @@ fn id(broker: BrokerId, token: &str, issued: Option<UnixMillis>) -> String {
     id_of(broker, issued, hash.iter().take(16).fold(0, |all, byte| all << 8 | u128::from(*byte)))
 }
 
-/// A claim that is a text or a number. Dots lead into objects, unless a claim has that very name.
-fn claim_text(claims: &Map<String, Value>, name: &str) -> Option<String> {
+/// The value of a claim. Dots lead into objects, unless a claim has that very name.
+pub(crate) fn claim<'a>(claims: &'a Map<String, Value>, name: &str) -> Option<&'a Value> {
     let mut path = name.split('.');
     let first = path.next().and_then(|first| claims.get(first));
-    match claims.get(name).or_else(|| path.try_fold(first?, |value, member| value.get(member)))? {
+    claims.get(name).or_else(|| path.try_fold(first?, |value, member| value.get(member)))
+}
+
+/// A claim that is a text or a number.
+fn claim_text(claims: &Map<String, Value>, name: &str) -> Option<String> {
+    match claim(claims, name)? {
         Value::String(text) => Some(text.clone()),
         Value::Number(number) => Some(number.to_string()),
         _ => None,
@@ -107,6 +112,12 @@ impl From<Malformed> for Denied {
     fn from(why: Malformed) -> Self {
         Self::Malformed(why.to_string())
     }
+}
+
+/// The claims of a token that one of `keys` has signed. No claim is checked.
+pub(crate) fn signed_claims(keys: &[LoginKey], token: &str) -> Result<Map<String, Value>, Denied> {
+    let rules = TokenRules { keys: keys.to_vec(), ..TokenRules::default() };
+    check_signature(&rules, token).map(|(_, claims)| claims)
 }
 
 /// The key that signed the token, and the token's claims.

@@ -5,9 +5,10 @@ use rookery_edge::auth::{
     LinkSecrets, Sealer, key_of, outdated, outdated_access_keys, outdated_authorities, reseal_authority, reseal_bucket,
     seal_headers, unseal_headers,
 };
+use rookery_edge::sso::reseal_secret;
 use rookery_metadata::{
-    CommandBody, HubChange, IngestChange, LinkChange, MAX_KEYS_AT_ONCE, RulesChange, SealingKeyId, State,
-    TrustCommand as Trust,
+    Administer, CommandBody, HubChange, IngestChange, LinkChange, MAX_KEYS_AT_ONCE, RulesChange, SealingKeyId,
+    SsoChange, State, TrustCommand as Trust,
 };
 use rookery_proto::admin;
 
@@ -58,6 +59,12 @@ pub async fn change_sealing_key(
         let headers = unseal_headers(broker, Some(old), sealer).map_err(|_| unreadable())?;
         let (old, new) = (old.sealed.clone(), seal_headers(broker, headers, sealer, rng).sealed);
         caller.write_more(None, CommandBody::Rules(RulesChange::ResealHeaders { broker, old, new })).await?;
+        changed += 1;
+    }
+    if let Some(old) = state.sso_provider().and_then(|it| it.sealed_secret.clone()).filter(|it| key_of(it) != Some(to))
+    {
+        let new = reseal_secret(&old, sealer, sealer, rng).map_err(|_| unreadable())?;
+        caller.write_more(None, CommandBody::Administer(Administer::Sso(SsoChange::Reseal { old, new }))).await?;
         changed += 1;
     }
     caller.note(String::new()).await?;

@@ -1,0 +1,4 @@
+//! Signing in by OpenID Connect, and signing out.
+
+pub mod actions;
+pub(crate) mod api;
