@@ -1,8 +1,10 @@
 //! The console in Chromium, against three nodes. The tests themselves are in tests/clients/console.
 
+use std::fs;
 use std::process::Command;
 
-use crate::harness::{PROGRAM, script, tool, with_all_shards};
+use crate::dev::Cluster;
+use crate::harness::{PROGRAM, reconfigure, script, three, tool, with_all_shards};
 
 /// Each wait in these files has its own deadline.
 fn node(file: &str) -> Command {
@@ -13,7 +15,11 @@ fn node(file: &str) -> Command {
 
 async fn in_browser(file: &str) {
     let cluster = with_all_shards(3).await;
-    let mut command = tokio::process::Command::from(node(file));
+    run_against(&cluster, node(file)).await;
+}
+
+async fn run_against(cluster: &Cluster, command: Command) {
+    let mut command = tokio::process::Command::from(command);
     command.env("DEV_DIR", cluster.folder());
     assert!(command.kill_on_drop(true).status().await.expect("Node.js runs").success());
 }
@@ -33,7 +39,21 @@ async fn every_page_and_form_works() {
 #[tokio::test]
 #[ignore = "interop: needs Chromium"]
 async fn people_sign_in_with_openid_connect() {
-    in_browser("console/sign_in.mjs").await;
+    let mut cluster = three().await;
+    // Node 1 serves the console with the operator's certificate.
+    let directory = cluster.folder().join("tls");
+    let own = rcgen::generate_simple_self_signed(["console.localhost".to_owned()]).unwrap();
+    fs::create_dir(&directory).unwrap();
+    fs::write(directory.join("console.crt"), own.cert.pem()).unwrap();
+    fs::write(directory.join("console.key"), own.signing_key.serialize_pem()).unwrap();
+    let listeners = format!("[listeners]\ntls_dir = {directory:?}\n");
+    reconfigure(&mut cluster, |text| {
+        text.replace("[listeners]\n", &listeners).replace("[api]\n", "[api]\ntls = 'on'\n")
+    })
+    .await;
+    let mut command = node("console/sign_in.mjs");
+    command.env("TRUSTED_CERTIFICATE", directory.join("console.crt"));
+    run_against(&cluster, command).await;
 }
 
 #[test]

@@ -3,17 +3,55 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { logInAs, signInAs, startBalancer, startProvider } from "./sso.mjs";
-import { fill, go, open, press, row, sees, shell } from "./support.mjs";
+import { card, comeBack, confirm, fill, go, mqtt, open, origin, press, row, sees, shell } from "./support.mjs";
 
-const balanced = await startBalancer("");
-const issuer = await startProvider([balanced]);
+const balanced = await startBalancer("/tools/mqtt");
+const secure = `https://console.localhost:${new URL(origin(1)).port}/console/`;
+const issuer = await startProvider([balanced, secure]);
 await shell(`set -e
   rookery sso set --issuer ${issuer}/ --client-id rookery
   rookery sso grant ops --role admin --scope '*'
   rookery broker create neighbour`);
 
 const menu = (page) => page.getByRole("navigation");
+const follow = (within, name) => within.getByRole("link", { name, exact: true }).first().click();
 const tokenNames = async () => JSON.parse(await shell("rookery token list --output json")).map((it) => it.name);
+
+test("over her own certificate, an operator signs in, sees a queue grow, finds its user, and purges it", async () => {
+  await shell("rookery user create meters --broker hello --password secret");
+  const login = { username: "meters", password: "secret" };
+  const meter = await mqtt(2, {
+    ...login,
+    clientId: "meter-7",
+    clean: false,
+    properties: { sessionExpiryInterval: 600 },
+  });
+  await meter.subscribeAsync("firmware", { qos: 1 });
+  await meter.endAsync();
+  const office = await mqtt(3, login);
+
+  const page = await signInAs(await open(secure), "ann");
+  for (const total of [/^40(\.\d)? KiB/, /^80(\.\d)? KiB/]) {
+    await sees(menu(page), "ann@example.com");
+    await office.publishAsync("firmware", Buffer.alloc(40 << 10), { qos: 1 });
+    await comeBack(page);
+    await sees(page.getByRole("figure", { name: "Queued bytes" }).locator("figcaption"), total);
+  }
+  await follow(page, "Queued bytes");
+  await follow(card(page, "Usage by broker"), "demo/hello");
+  await follow(card(page, "Largest queues"), "meter-7");
+  await sees(card(page, "meter-7"), "meters");
+  await follow(card(page, "meter-7"), "Messages");
+  await press(page, "Purge");
+  await confirm(page);
+  await sees(page, "No messages wait");
+  await go(page, "Audit log");
+  await sees(row(page, "purge backlog"), "ann@example.com");
+
+  await shell("rookery token revoke ann@example.com");
+  await page.reload();
+  await sees(page, "Sign in with SSO");
+});
 
 test("an operator signs in behind a load balancer, and the audit log names her", async () => {
   const page = await signInAs(await open(`${balanced}#/sso`), "ann");
@@ -65,5 +103,5 @@ test("rookery login keeps a session until rookery logout", async () => {
 });
 
 test("a link from the data directory names its person", async () => {
-  await sees(menu(await open(await shell("USER=carol rookery console --data-dir node-1"))), "carol");
+  await sees(menu(await open(await shell("USER=carol rookery console --data-dir node-2"))), "carol");
 });

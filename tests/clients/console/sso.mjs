@@ -4,7 +4,7 @@ import { once } from "node:events";
 import { createServer, request } from "node:http";
 import { createRequire } from "node:module";
 import { after } from "node:test";
-import { fill, info, origin, press } from "./support.mjs";
+import { fill, origin, press } from "./support.mjs";
 
 const { Provider } = await import(createRequire(import.meta.url).resolve("oidc-provider"));
 
@@ -58,12 +58,12 @@ export async function startProvider(consoles) {
   return issuer;
 }
 
-/** Serves the cluster below `prefix`, and returns the console's URL. A sign-in begins, ends and is used at three nodes. */
+/** Serves the cluster below `prefix`, and returns the console's URL. A sign-in ends at another node than it began. */
 export async function startBalancer(prefix) {
   const balancer = await listen((asked, response) => {
     if (!asked.url.startsWith(`${prefix}/`)) return response.writeHead(404).end();
     const path = asked.url.slice(prefix.length);
-    const node = { "/client/v4/sign_in": 1, "/client/v4/session": 2 }[path] ?? info.nodes.length;
+    const node = path === "/client/v4/session" ? 2 : 3;
     const passed = request(origin(node) + path, { method: asked.method, headers: asked.headers }, (answer) =>
       answer.pipe(response.writeHead(answer.statusCode, answer.headers)),
     );

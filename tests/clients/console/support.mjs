@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
+import { X509Certificate, hash } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { after, afterEach } from "node:test";
@@ -9,7 +10,7 @@ import { promisify } from "node:util";
 
 // Unlike `import`, it looks in NODE_PATH.
 const require = createRequire(import.meta.url);
-const { PROGRAM, DEV_DIR, CHROMIUM = "/usr/bin/chromium" } = process.env;
+const { PROGRAM, DEV_DIR, TRUSTED_CERTIFICATE, CHROMIUM = "/usr/bin/chromium" } = process.env;
 const DEADLINE_MS = 40_000;
 
 export const info = JSON.parse(readFileSync(`${DEV_DIR}/dev.json`, "utf8"));
@@ -18,7 +19,13 @@ export const origin = (node) => `http://${info.nodes[node - 1].rest}`;
 /** The URLs of all requests of all pages. */
 export const requested = [];
 
-const browser = await require("playwright-core").chromium.launch({ executablePath: CHROMIUM, args: ["--disable-gpu"] });
+const args = ["--disable-gpu"];
+if (TRUSTED_CERTIFICATE) {
+  // The browser accepts this key, and still refuses certificates from the cluster's CA.
+  const key = new X509Certificate(readFileSync(TRUSTED_CERTIFICATE)).publicKey.export({ type: "spki", format: "der" });
+  args.push(`--ignore-certificate-errors-spki-list=${hash("sha256", key, "base64")}`);
+}
+const browser = await require("playwright-core").chromium.launch({ executablePath: CHROMIUM, args });
 const clients = [];
 const faults = [];
 
