@@ -82,6 +82,8 @@ impl Level {
     pub const SIGN_IN: Level = Level(14);
     /// The hash of a user's password may be Argon2.
     pub const ARGON2_HASHES: Level = Level(14);
+    /// Nodes search and sort their clients, and tap messages.
+    pub const DIAGNOSTICS: Level = Level(14);
     /// Brokers have the limit `strict_receive_maximum`.
     pub const STRICT_RECEIVE_MAXIMUM: Level = Level(14);
     /// Shards count deliveries and drops, keep dead letters, and slow down links. Named queues have options.

@@ -1,4 +1,4 @@
-//! PURE. Reads text as editors and shells save it, and shortens it.
+//! PURE. Reads text as editors and shells save it, shortens it, and searches it.
 
 /// The text in `bytes`, without its byte-order mark.
 ///
@@ -23,6 +23,36 @@ pub fn tidy_pem(text: &str) -> String {
 pub fn prefix(text: &str, max_bytes: usize) -> &str {
     let end = (0..=max_bytes.min(text.len())).rfind(|at| text.is_char_boundary(*at));
     &text[..end.unwrap_or(0)]
+}
+
+/// Searches many texts for a substring, in any letter case.
+#[derive(Clone, Debug)]
+pub struct Substring {
+    lowercase: String,
+    /// Saves an allocation for each text.
+    buffer: String,
+}
+
+impl Substring {
+    /// An empty one is in every text.
+    pub fn new(text: &str) -> Self {
+        Self { lowercase: text.chars().flat_map(char::to_lowercase).collect(), buffer: String::new() }
+    }
+
+    /// Whether `text` contains it.
+    pub fn is_in(&mut self, text: &str) -> bool {
+        if self.lowercase.is_empty() {
+            return true;
+        }
+        self.buffer.clear();
+        if text.is_ascii() {
+            self.buffer.push_str(text);
+            self.buffer.make_ascii_lowercase();
+        } else {
+            self.buffer.extend(text.chars().flat_map(char::to_lowercase));
+        }
+        self.buffer.contains(&self.lowercase)
+    }
 }
 
 #[cfg(test)]

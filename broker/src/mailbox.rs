@@ -13,7 +13,9 @@ use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
 use rookery_base::ids::{BrokerId, IngestId, WorkerId};
 use rookery_shard::ClaimKey;
-use rookery_shard::worker_api::{ClientKey, ClientsAsked, ClientsFound, ClusterEvent, InterestChange, Run, WorkerPort};
+use rookery_shard::worker_api::{
+    ClientKey, ClientScan, ClientsAsked, ClientsFound, ClusterEvent, InterestChange, Run, TapWanted, Tapped, WorkerPort,
+};
 use rookery_storage::retained::Page;
 use tokio::io::DuplexStream;
 
@@ -104,6 +106,10 @@ pub enum Mail {
     EndRedirect,
     /// Calls back with [`super::core::Core::slow_subscribers`].
     SlowSubscribers { most: usize, answer: Box<dyn FnOnce(Vec<ClaimKey>) + Send> },
+    /// Calls back with the result of [`super::core::Core::scan_clients`], and returns the scan.
+    Scan { scan: Box<ClientScan>, answer: Box<dyn FnOnce(bool, ClientScan) + Send> },
+    /// Calls back with [`super::core::Core::tap`].
+    Tap { wanted: Arc<TapWanted>, answer: Box<dyn FnOnce(Tapped) + Send> },
     /// Calls back once all earlier messages are handled.
     Sync(Box<dyn FnOnce() + Send>),
     /// Ends every connection with `reason`, and then the thread.

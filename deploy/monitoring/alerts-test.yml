@@ -45,13 +45,8 @@ tests:
             exp_annotations:
               summary: No node of rookery serves clients
               description: Most nodes are down or cut off. Start them. On a node that runs, `rookery cluster status` names them.
-      - alertname: RookeryGroupWithoutLeader
-        eval_time: 15m
-        exp_alerts:
-          - exp_labels: {severity: critical, job: rookery, group: "3"}
-            exp_annotations:
-              summary: Raft group 3 of rookery has no leader
-              description: Most of its replicas are down or cut off. Clients whose sessions it holds cannot connect.
+      - {alertname: RookeryGroupWithoutLeader, eval_time: 15m}
+      - {alertname: RookeryNotServing, eval_time: 15m}
       - alertname: RookeryMessagesLost
         eval_time: 15m
         exp_alerts:
@@ -66,6 +61,23 @@ tests:
             exp_annotations:
               summary: The last API token of rookery expires in 1d 0h 0m 0s
               description: Make a new one with `rookery token create`.
+
+  - name: two shards have lost their majority
+    interval: 30s
+    input_series:
+      - {series: 'rookery_ready{job="rookery", instance="a"}', values: 1x40}
+      - {series: 'rookery_shards_unserved{job="rookery", instance="a"}', values: 2x40}
+      - {series: 'rookery_raft_leads{job="rookery", instance="a", group="3"}', values: 0x40}
+      - {series: 'rookery_raft_leads{job="rookery", instance="a", group="4"}', values: 0x40}
+    alert_rule_test:
+      - {alertname: RookeryClientIdsNotServed, eval_time: 15m}
+      - alertname: RookeryGroupWithoutLeader
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: rookery}
+            exp_annotations:
+              summary: "Raft groups of rookery without a leader: 2"
+              description: Most of their replicas are down or cut off, so some clients cannot connect. `rookery cluster status` names them.
 
   - name: one of three nodes is down
     interval: 30s

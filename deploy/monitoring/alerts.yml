@@ -12,7 +12,8 @@ groups:
           description: The cluster serves as long as most nodes run. Start this one, or replace it.
 
       - alert: RookeryNotServing
-        expr: rookery_ready == 0 unless rookery_drained == 1
+        # If no node serves, only RookeryNoNodeServes fires.
+        expr: (rookery_ready == 0 unless rookery_drained == 1) and on (job) rookery_ready == 1
         for: 2m
         labels: {severity: warning}
         annotations:
@@ -20,7 +21,7 @@ groups:
           description: "`rookery health` on that machine says why."
 
       - alert: RookeryClientIdsNotServed
-        expr: rookery_shards_unserved > 0 and rookery_ready == 1
+        expr: (rookery_shards_unserved > 0 and rookery_ready == 1) unless on (job) sum by (job, group) (rookery_raft_leads) == 0
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -47,12 +48,12 @@ groups:
           description: Most nodes are down or cut off. Start them. On a node that runs, `rookery cluster status` names them.
 
       - alert: RookeryGroupWithoutLeader
-        expr: sum by (job, group) (rookery_raft_leads) == 0
+        expr: count by (job) (sum by (job, group) (rookery_raft_leads) == 0) and on (job) rookery_ready == 1
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: Raft group {{ $labels.group }} of {{ $labels.job }} has no leader
-          description: Most of its replicas are down or cut off. Clients whose sessions it holds cannot connect.
+          summary: "Raft groups of {{ $labels.job }} without a leader: {{ $value }}"
+          description: Most of their replicas are down or cut off, so some clients cannot connect. `rookery cluster status` names them.
 
       - alert: RookeryReplicaStopped
         expr: rookery_raft_stopped == 1

@@ -56,6 +56,12 @@ async fn people_sign_in_with_openid_connect() {
     run_against(&cluster, command).await;
 }
 
+#[tokio::test]
+#[ignore = "interop: needs Chromium"]
+async fn an_operator_follows_queued_bytes_to_a_device_and_purges_its_queue() {
+    in_browser("console/fleet.mjs").await;
+}
+
 #[test]
 #[ignore = "interop: needs Node.js"]
 fn the_modules_that_need_no_browser() {

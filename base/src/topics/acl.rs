@@ -1,9 +1,12 @@
 //! Which topics a client may publish and subscribe to.
 
+mod permissions;
+
 use std::sync::{Arc, LazyLock};
 
 use serde::{Deserialize, Serialize};
 
+pub use self::permissions::Permissions;
 use super::cover::{covers, overlap};
 use super::dollar::{DOLLAR_TOPICS, is_dollar_topic, rule_matches};
 use super::grammar::{ParsedFilter, TopicError, matches};

@@ -12,7 +12,7 @@ mod read_rights;
 mod share;
 mod variables;
 
-pub use acl::{Acl, BadAcl, MAX_ACL_FILTERS, RuleBounds, TopicRules, bridge_of_state_topic};
+pub use acl::{Acl, BadAcl, MAX_ACL_FILTERS, Permissions, RuleBounds, TopicRules, bridge_of_state_topic};
 pub use cover::{covers, overlap};
 pub use dollar::{DOLLAR_TOPICS, rule_intersection};
 pub use grammar::{

@@ -242,7 +242,8 @@ impl Core {
     fn remember(&mut self, key: ConnKey, client: &Client, cause: Cause) {
         let Some(line) = self.clients.line(key) else { return };
         let (began, ended) = (self.calendar.at(line.since), self.calendar.at(self.clock));
-        let past = Past { from: line.from, credential: client.admitted().jti.clone(), began, ended, cause };
+        let user = client.admitted().user().cloned();
+        let past = Past { from: line.from, credential: client.admitted().jti.clone(), user, began, ended, cause };
         self.history.add(&(client.broker(), client.id().clone()), past);
     }
 

@@ -15,8 +15,8 @@ use crate::mqtt::session::Ending;
 
 /// Connections of one client that are remembered.
 pub const CONNECTIONS_PER_CLIENT: usize = 10;
-/// Connections that a worker remembers, of all clients together: about 5 MiB. Beyond that, it forgets the client whose
-/// last connection ended first.
+/// Connections that a worker remembers, of all clients together: about 6 MiB, and their user names. Beyond that, it
+/// forgets the client whose last connection ended first.
 const CONNECTIONS: usize = 32_768;
 
 /// Turns moments into dates.
@@ -80,6 +80,8 @@ pub struct Past {
     pub from: SocketAddr,
     /// The ID of the credential.
     pub credential: Arc<str>,
+    /// The name that the client has authenticated with.
+    pub user: Option<Arc<str>>,
     /// When it began.
     pub began: UnixMillis,
     /// When it ended.
@@ -160,6 +162,7 @@ impl Past {
             node,
             from: self.from,
             credential: self.credential.to_string(),
+            user: self.user.as_deref().unwrap_or_default().to_owned(),
             began: self.began,
             ended: self.ended,
             reason: self.cause.code().map(ReasonCode::value),
@@ -176,7 +179,7 @@ mod tests {
 
     fn past(ended: u64) -> Past {
         let (from, credential) = (SocketAddr::from(([127, 0, 0, 1], 9)), "jti".into());
-        Past { from, credential, began: UnixMillis(0), ended: UnixMillis(ended), cause: Cause::Lost }
+        Past { from, credential, user: None, began: UnixMillis(0), ended: UnixMillis(ended), cause: Cause::Lost }
     }
 
     fn ended(history: &History, client: &str) -> Vec<u64> {

@@ -1,13 +1,17 @@
 //! Lists and describes this worker's clients for administrators.
 
+use rookery_base::topics::Permissions;
 use rookery_shard::worker_api::{
-    CLIENTS_PER_PAGE, ClientKey, ClientsFound, ClientsWanted, SeenClient, SeenConnection, Subscription,
-    shown_subscriptions,
+    CLIENTS_PER_PAGE, ClientFacts, ClientKey, ClientScan, ClientsFound, ClientsWanted, SeenClient, SeenConnection,
+    Subscription, shown_subscriptions,
 };
 
 use super::clients::Client;
 use super::history::CONNECTIONS_PER_CLIENT;
 use super::{ConnKey, Core};
+
+/// Maximum size of the permissions in the description of a client. Long values of variables can exceed it.
+const DESCRIBED_ACL_BYTES: usize = 256 << 10;
 
 impl Core {
     /// A page of this worker's clients.
@@ -17,6 +21,33 @@ impl Core {
         let (keys, up_to) = self.clients.find_served(&wanted);
         let clients = keys.into_iter().filter_map(|key| self.see(key, false)).collect();
         ClientsFound { clients, up_to, ..ClientsFound::default() }
+    }
+
+    /// Scans the next slice of this worker's clients. See [`ClientScan::slice`].
+    pub fn scan_clients(&self, scan: &mut ClientScan) -> bool {
+        let ranks_persistent = !scan.order().is_by_queue();
+        let facts = |key| {
+            let client = self.clients.client(key).filter(|client| ranks_persistent || client.durable().is_none())?;
+            let line = self.clients.line(key)?;
+            let session = client.session();
+            Some(ClientFacts {
+                owner: client.admitted().ownership.owner,
+                is_connected: true,
+                node: self.incarnation.node,
+                address: Some(line.from.ip().to_canonical()),
+                since: self.calendar.at(line.since),
+                queued: (session.queued() + session.in_flight()) as u64,
+                queued_bytes: session.queued_bytes() as u64,
+                subscriptions: client.subscriptions() as u64,
+            })
+        };
+        scan.slice(|from| self.clients.served_from(from), facts)
+    }
+
+    /// Those of the clients that this worker serves.
+    pub fn look_up_clients(&self, keys: &[ClientKey]) -> ClientsFound {
+        let clients = keys.iter().filter_map(|client| self.see(self.clients.serving(client)?, false)).collect();
+        ClientsFound { clients, ..ClientsFound::default() }
     }
 
     /// What this worker knows of a client, with subscriptions and recent connections.
@@ -44,15 +75,24 @@ impl Core {
             keep_alive: session.keep_alive(),
         });
         let subscriptions = if in_full { shown_subscriptions(self.subscriptions(key, client)) } else { Vec::new() };
+        let admitted = client.admitted();
         Some(SeenClient {
             key: (client.broker(), client.id().clone()),
             node: self.incarnation.node,
             epoch: client.epoch(),
             connection,
             since: self.calendar.at(line.since),
-            credential: client.admitted().jti.to_string(),
+            credential: admitted.jti.to_string(),
+            user: admitted.user().map(ToString::to_string).unwrap_or_default(),
+            owner: admitted.ownership.owner,
+            permissions: Some(admitted.acl.permissions(if in_full {
+                DESCRIBED_ACL_BYTES
+            } else {
+                Permissions::BRIEF_BYTES
+            })),
             session_expiry: client.durable().map_or(0, |durable| durable.expiry),
             queued: count(session.queued()),
+            queued_bytes: session.queued_bytes() as u64,
             unacknowledged: count(session.in_flight()),
             subscribed: count(client.subscriptions()),
             subscriptions,

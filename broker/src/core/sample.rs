@@ -1,6 +1,8 @@
 //! Counts publishes by topic and by client while an administrator looks. While nobody does, a publish costs one
 //! comparison. Under load, only a random sample is counted, and each message in it stands for those that were skipped.
 
+mod tap;
+
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -11,6 +13,7 @@ use rookery_shard::worker_api::{
     Counters, Flow, SAMPLED_ROWS, SAMPLERS_OF_BROKER, Sample, SampleWanted, TRACE_ABANDONED, TRACED_TEXT, cut,
 };
 
+use self::tap::Tap;
 use super::{ConnKey, Core, Figures};
 use crate::mqtt::session::Message;
 
@@ -23,9 +26,12 @@ const PAYLOAD_BYTES: usize = 256;
 /// The same if the filter matches only one topic.
 const SINGLE_PAYLOAD_BYTES: usize = 16 << 10;
 
-/// The samplers of this worker by broker. No list is empty.
+/// The samplers and taps of this worker by broker. No list is empty.
 #[derive(Debug, Default)]
-pub(super) struct Samplers(BTreeMap<BrokerId, Vec<Sampler>>);
+pub(super) struct Samplers {
+    counting: BTreeMap<BrokerId, Vec<Sampler>>,
+    taps: BTreeMap<BrokerId, Vec<Tap>>,
+}
 
 #[derive(Debug, Default)]
 struct Sampler {
@@ -45,10 +51,10 @@ struct Sampler {
 }
 
 impl Samplers {
-    /// Whether any broker is sampled.
+    /// Whether any broker is sampled or tapped.
     #[inline]
     pub fn are_on(&self) -> bool {
-        !self.0.is_empty()
+        !self.counting.is_empty() || !self.taps.is_empty()
     }
 }
 
@@ -92,7 +98,7 @@ impl Sampler {
 impl Core {
     /// Starts, continues or stops a sampler, and returns its sample since the last call.
     pub fn sample(&mut self, now: Moment, wanted: &SampleWanted) -> Sample {
-        let (all, id) = (self.samplers.0.entry(wanted.broker).or_default(), wanted.sampler);
+        let (all, id) = (self.samplers.counting.entry(wanted.broker).or_default(), wanted.sampler);
         let mut sample = Sample::default();
         if let Some(sampler) = all.iter_mut().find(|it| it.id == id) {
             self.tenants.book(wanted.broker, std::mem::take(&mut sampler.bytes), 0);
@@ -109,7 +115,8 @@ impl Core {
     }
 
     pub(super) fn end_abandoned_samplers(&mut self, now: Moment) {
-        self.samplers.0.retain(|broker, all| {
+        self.end_abandoned_taps(now);
+        self.samplers.counting.retain(|broker, all| {
             let abandoned = all.extract_if(.., |it| now.since(it.asked) >= TRACE_ABANDONED);
             self.tenants.book(*broker, abandoned.map(|it| it.bytes).sum(), 0);
             !all.is_empty()
@@ -125,7 +132,8 @@ impl Core {
         named: Option<&str>,
         message: &Message<'_>,
     ) {
-        let Some(all) = self.samplers.0.get_mut(&broker) else { return };
+        self.tap_publish(broker, session, named, message);
+        let Some(all) = self.samplers.counting.get_mut(&broker) else { return };
         for sampler in all.iter_mut().filter(|it| it.filter.as_ref().is_none_or(|it| matches(it, message.topic))) {
             let Some(weight) = sampler.pick() else { continue };
             let client = named.or_else(|| Some(&**self.clients.client(session?)?.id())).unwrap_or_default();

@@ -206,6 +206,11 @@ impl Admitted {
         }
     }
 
+    /// The name that it has authenticated with. `None` if it is anonymous, or if its credential names the client ID.
+    pub fn user(&self) -> Option<&ClientId> {
+        self.subject.as_ref().filter(|name| !name.is_empty() && self.ownership.owner.is_some())
+    }
+
     /// Whether it has shown no credential. Then it may not even report the state of a bridge without the right.
     pub fn is_anonymous(&self) -> bool {
         matches!(self.principal, Principal::Anonymous(_))

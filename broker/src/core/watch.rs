@@ -2,6 +2,7 @@
 //! connection's beginning and end. Each part is a JSON object, and `events` joins the parts.
 
 use bytes::Bytes;
+use rookery_base::topics::Permissions;
 use rookery_shard::worker_api::{Report, cut};
 use serde_json::{Value, json};
 
@@ -26,6 +27,8 @@ impl Core {
             "transport": line.transport.name(),
             "protocol": connect.dialect.name(connect.version),
             "credential": cut(&admitted.jti),
+            "user": admitted.user().map(|name| cut(name)),
+            "permissions": admitted.acl.permissions(Permissions::BRIEF_BYTES),
             "keep_alive": connect::keep_alive(connect, settings),
         })))
     }

@@ -10,6 +10,7 @@ impl Shared {
     pub(super) fn clients(&self, asked: &ClientsAsked, answer: ClientsAnswer) {
         let found = match asked {
             ClientsAsked::List(wanted) => self.core.borrow().list_clients(wanted),
+            ClientsAsked::LookUp(keys) => self.core.borrow().look_up_clients(keys),
             ClientsAsked::Describe(client) => self.core.borrow().describe_client(client),
             ClientsAsked::Trace(wanted) => self.core.borrow_mut().trace(self.now(), wanted),
             ClientsAsked::Receivers { broker, topic } => self.core.borrow_mut().receivers(*broker, topic),

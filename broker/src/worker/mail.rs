@@ -90,6 +90,8 @@ impl Turns {
             }
             Mail::EndRedirect => shared.step(Input::EndRedirect),
             Mail::SlowSubscribers { most, answer } => answer(shared.core.borrow().slow_subscribers(most)),
+            Mail::Scan { mut scan, answer } => answer(shared.core.borrow().scan_clients(&mut scan), *scan),
+            Mail::Tap { wanted, answer } => answer(shared.core.borrow_mut().tap(shared.now(), wanted)),
             Mail::Sync(done) => done(),
             Mail::Stop { reason } => self.stop = Some(reason),
         }

@@ -11,6 +11,8 @@ mod jobs;
 mod partitions;
 mod queue_reports;
 mod refusals;
+mod search;
+mod tap;
 mod trace;
 mod traffic;
 
@@ -37,6 +39,8 @@ pub use self::jobs::{Consumer, ConsumerOrder, ConsumerTerms, Job, JobCredit, Job
 pub use self::partitions::{PartitionFailures, SeenPartition};
 pub use self::queue_reports::{Fate, QueueReport, QueueReports, ReportedMessages};
 pub use self::refusals::{REFUSALS_PER_ANSWER, RefusalsWanted, SeenRefusal};
+pub use self::search::{ClientFacts, ClientOrder, ClientScan, ClientSearch, Ranked};
+pub use self::tap::{TapWanted, Tapped, TappedMessage};
 pub use self::trace::{TRACE_ABANDONED, TRACED_TEXT, TRACES_OF_BROKER, TraceWanted, TracedStep, cut, readiness};
 pub use self::traffic::{
     Counters, Flow, HookActivity, RetainedWanted, SAMPLED_ROWS, SAMPLERS_OF_BROKER, Sample, SampleWanted, SeenRetained,

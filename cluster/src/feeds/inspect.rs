@@ -143,6 +143,10 @@ impl Feeds {
         let at = (config.own.node, config.clock.wall());
         let answer = |replica: Replica| match asked {
             ClientsAsked::List(wanted) => replica.read(|state| state.list_away(wanted, at)),
+            ClientsAsked::LookUp(keys) => ClientsFound {
+                clients: replica.read(|state| keys.iter().filter_map(|key| state.look_up_session(key, at)).collect()),
+                ..<_>::default()
+            },
             ClientsAsked::Kick { client, .. } => {
                 let key = ClaimKey { broker: client.0, client: client.1.clone() };
                 let is_away = replica.read(|it| it.holder(&key).is_none() && it.describe_session(&key, at).is_some());
@@ -189,7 +193,7 @@ impl Feeds {
         self.answering().map(move |(shard, replica)| (shard, count_offline(&replica, broker)))
     }
 
-    fn answering(&self) -> impl Iterator<Item = (GroupId, Replica)> {
+    pub(super) fn answering(&self) -> impl Iterator<Item = (GroupId, Replica)> {
         let config = &self.0.config;
         let answers_for = |shard: &&GroupId| {
             let status = config.consensus.status(**shard);

@@ -21,6 +21,7 @@ mod pins;
 mod pressure;
 mod readers;
 mod replica;
+mod search;
 mod service;
 mod source;
 #[cfg(test)]

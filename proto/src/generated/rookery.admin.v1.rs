@@ -741,6 +741,19 @@ pub struct ListCredentialsRequest {
     /// Most credentials in the reply; 0 or above 1000: 1000.
     #[prost(uint32, tag = "5")]
     pub most: u32,
+    /// Only credentials whose client ID contains this in any letter case, or that have this ID.
+    #[prost(string, tag = "6")]
+    pub search: ::prost::alloc::string::String,
+    /// `valid`, `expired` or `revoked`. Empty: all.
+    #[prost(string, tag = "7")]
+    pub state: ::prost::alloc::string::String,
+    /// `client_id`, `issued` or `expires`, the earliest first. Empty: `client_id` with `search`, `state` or `reverse`, and
+    /// otherwise no particular order.
+    #[prost(string, tag = "8")]
+    pub sort: ::prost::alloc::string::String,
+    /// Reverses the order.
+    #[prost(bool, tag = "9")]
+    pub reverse: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListCredentialsReply {
@@ -770,6 +783,9 @@ pub struct StoredCredential {
     /// Whether it is revoked. 30 days after that, it is deleted.
     #[prost(bool, tag = "5")]
     pub revoked: bool,
+    /// RFC 3339.
+    #[prost(string, tag = "6")]
+    pub issued_on: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeleteCredentialsRequest {
@@ -1508,6 +1524,25 @@ pub struct ListClientsRequest {
     /// `next` of the previous part; empty for the first part.
     #[prost(string, tag = "6")]
     pub after: ::prost::alloc::string::String,
+    /// Only clients whose ID or user name contains this, in any letter case. A name that is not among the broker's users must
+    /// match exactly.
+    #[prost(string, tag = "7")]
+    pub search: ::prost::alloc::string::String,
+    /// Only the clients of the user with exactly this name.
+    #[prost(string, tag = "8")]
+    pub user: ::prost::alloc::string::String,
+    /// `connected` or `away`. Empty: both.
+    #[prost(string, tag = "9")]
+    pub state: ::prost::alloc::string::String,
+    /// Only connections from this IP address. It cannot be combined with sorting by the queue.
+    #[prost(string, tag = "10")]
+    pub address: ::prost::alloc::string::String,
+    /// `client_id` (also if empty), or with the highest value first: `since`, `queued`, `queued_bytes` or `subscriptions`.
+    #[prost(string, tag = "11")]
+    pub sort: ::prost::alloc::string::String,
+    /// Reverses the order.
+    #[prost(bool, tag = "12")]
+    pub reverse: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListClientsReply {
@@ -1595,6 +1630,29 @@ pub struct Client {
     pub first_dropped_on: ::prost::alloc::string::String,
     #[prost(string, tag = "21")]
     pub last_dropped_on: ::prost::alloc::string::String,
+    /// The name that it has authenticated with. Empty for an anonymous client, for a credential that names the client ID, and
+    /// for an offline session whose owner is not among the broker's users.
+    #[prost(string, tag = "22")]
+    pub user: ::prost::alloc::string::String,
+    /// Absent unless it is connected.
+    #[prost(message, optional, tag = "23")]
+    pub permissions: ::core::option::Option<Permissions>,
+    /// The size of the messages in its queue.
+    #[prost(uint64, tag = "24")]
+    pub queued_bytes: u64,
+}
+/// The topics that a connection may use. Variables are replaced by their values.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Permissions {
+    /// The first one that allows or denies a topic decides.
+    #[prost(message, repeated, tag = "1")]
+    pub acls: ::prost::alloc::vec::Vec<Topics>,
+    /// Each of these must allow the topic too. They come with client certificates.
+    #[prost(message, repeated, tag = "2")]
+    pub bounds: ::prost::alloc::vec::Vec<Topics>,
+    /// Whether filters are left out. A list has 512 bytes of them, and Describe 256 KiB.
+    #[prost(bool, tag = "3")]
+    pub truncated: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ClientSubscription {
@@ -1624,6 +1682,9 @@ pub struct ClientConnect {
     /// Why it ended.
     #[prost(string, tag = "7")]
     pub reason: ::prost::alloc::string::String,
+    /// As in Client.
+    #[prost(string, tag = "8")]
+    pub user: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct KickClientRequest {
@@ -1648,7 +1709,7 @@ pub struct KickClientReply {
     #[prost(bool, tag = "2")]
     pub session_ended: bool,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadAuditRequest {
     /// Begin after the record with this number: `next` of the previous reply, or 0.
     #[prost(uint64, tag = "1")]
@@ -1660,6 +1721,21 @@ pub struct ReadAuditRequest {
     /// `next` is the value for the next call, or 0 if there are no more records.
     #[prost(uint64, optional, tag = "3")]
     pub before: ::core::option::Option<u64>,
+    /// Only records whose author, address, action, subject, details or reason contains this, in any letter case.
+    #[prost(string, tag = "4")]
+    pub search: ::prost::alloc::string::String,
+    /// Only records with exactly this author.
+    #[prost(string, tag = "5")]
+    pub who: ::prost::alloc::string::String,
+    /// `done` or `refused`. Empty: both.
+    #[prost(string, tag = "6")]
+    pub outcome: ::prost::alloc::string::String,
+    /// Only records from this time on, RFC 3339.
+    #[prost(string, tag = "7")]
+    pub since: ::prost::alloc::string::String,
+    /// Only records before this time, RFC 3339.
+    #[prost(string, tag = "8")]
+    pub until: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReadAuditReply {
@@ -2902,6 +2978,15 @@ pub struct ListUsersRequest {
     /// Most rows in the reply, at most 1,000; 0: that many.
     #[prost(uint32, tag = "4")]
     pub most: u32,
+    /// Only users whose names contain this, in any letter case.
+    #[prost(string, tag = "5")]
+    pub search: ::prost::alloc::string::String,
+    /// Only users whose passwords are hashed with this algorithm. `none`: those without a password.
+    #[prost(string, tag = "6")]
+    pub algorithm: ::prost::alloc::string::String,
+    /// Reverses the order.
+    #[prost(bool, tag = "7")]
+    pub reverse: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListUsersResponse {
@@ -3370,6 +3455,86 @@ pub struct Ceiling {
     /// Where it is set: `account` or `namespace`.
     #[prost(string, tag = "3")]
     pub scope: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TapRequest {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub broker: ::prost::alloc::string::String,
+    /// Only topics that match it. Empty: `#`.
+    #[prost(string, tag = "3")]
+    pub filter: ::prost::alloc::string::String,
+    /// `tap` of the previous reply. Empty: start one. It stops 15 seconds after the last call.
+    #[prost(string, tag = "4")]
+    pub tap: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TapReply {
+    #[prost(string, tag = "1")]
+    pub tap: ::prost::alloc::string::String,
+    /// At most 100, the oldest first.
+    #[prost(message, repeated, tag = "2")]
+    pub messages: ::prost::alloc::vec::Vec<TappedMessage>,
+    /// How many further messages there were.
+    #[prost(uint64, tag = "3")]
+    pub missed: u64,
+    /// The names of nodes that did not answer.
+    #[prost(string, repeated, tag = "4")]
+    pub absent: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TappedMessage {
+    /// With the first 4 KiB of its payload.
+    #[prost(message, optional, tag = "1")]
+    pub message: ::core::option::Option<Message>,
+    /// The size of the whole payload.
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+    /// RFC 3339.
+    #[prost(string, tag = "3")]
+    pub published_on: ::prost::alloc::string::String,
+    /// The publisher. Empty for a message of the broker itself.
+    #[prost(string, tag = "4")]
+    pub client_id: ::prost::alloc::string::String,
+    /// The publisher's user, if it has one and is connected.
+    #[prost(string, tag = "5")]
+    pub user: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ResourcesRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ResourcesReply {
+    #[prost(message, repeated, tag = "1")]
+    pub nodes: ::prost::alloc::vec::Vec<NodeResources>,
+    /// The names of nodes that did not answer.
+    #[prost(string, repeated, tag = "2")]
+    pub absent: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// A figure is absent if the node cannot measure it.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NodeResources {
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+    /// The CPU time of its process during the last seconds; 100 is one core.
+    #[prost(uint32, tag = "2")]
+    pub cpu_percent: u32,
+    /// The cores that it may use.
+    #[prost(uint32, optional, tag = "3")]
+    pub cores: ::core::option::Option<u32>,
+    /// The resident memory of its process, without cached files.
+    #[prost(uint64, optional, tag = "4")]
+    pub memory_bytes: ::core::option::Option<u64>,
+    /// `limits.memory_mib`, or else the memory of its cgroup or machine.
+    #[prost(uint64, optional, tag = "5")]
+    pub memory_limit_bytes: ::core::option::Option<u64>,
+    /// The free space and the size of the file system of its data directory.
+    #[prost(uint64, optional, tag = "6")]
+    pub disk_free_bytes: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "7")]
+    pub disk_bytes: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "8")]
+    pub connections: ::core::option::Option<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HistoryRequest {}
@@ -5156,6 +5321,33 @@ pub mod brokers_client {
                 .insert(GrpcMethod::new("rookery.admin.v1.Brokers", "ListCredentials"));
             self.inner.unary(req, path, codec).await
         }
+        /// The same as ListCredentials. Use it with filters and orders: a node of 0.2.0 refuses this method, but would ignore those fields.
+        pub async fn search_credentials(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListCredentialsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListCredentialsReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.Brokers/SearchCredentials",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("rookery.admin.v1.Brokers", "SearchCredentials"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
         /// Deletes stored credentials for good. After the reply, no node admits them, and connections that use them are being
         /// closed (0x87).
         pub async fn delete_credentials(
@@ -5273,6 +5465,14 @@ pub mod brokers_server {
         ) -> std::result::Result<tonic::Response<super::Broker>, tonic::Status>;
         /// Lists the credentials that the cluster stores, in no particular order. These are passwords; tokens are not stored.
         async fn list_credentials(
+            &self,
+            request: tonic::Request<super::ListCredentialsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListCredentialsReply>,
+            tonic::Status,
+        >;
+        /// The same as ListCredentials. Use it with filters and orders: a node of 0.2.0 refuses this method, but would ignore those fields.
+        async fn search_credentials(
             &self,
             request: tonic::Request<super::ListCredentialsRequest>,
         ) -> std::result::Result<
@@ -5974,6 +6174,51 @@ pub mod brokers_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListCredentialsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/rookery.admin.v1.Brokers/SearchCredentials" => {
+                    #[allow(non_camel_case_types)]
+                    struct SearchCredentialsSvc<T: Brokers>(pub Arc<T>);
+                    impl<
+                        T: Brokers,
+                    > tonic::server::UnaryService<super::ListCredentialsRequest>
+                    for SearchCredentialsSvc<T> {
+                        type Response = super::ListCredentialsReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListCredentialsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Brokers>::search_credentials(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SearchCredentialsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -9318,6 +9563,31 @@ pub mod clients_client {
                 .insert(GrpcMethod::new("rookery.admin.v1.Clients", "List"));
             self.inner.unary(req, path, codec).await
         }
+        /// The same as List. Use it with filters and orders: a node of 0.2.0 refuses this method, but would ignore those fields.
+        pub async fn search(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListClientsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListClientsReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.Clients/Search",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.Clients", "Search"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Describes a client with its subscriptions and its last connections. NOT_FOUND if no node knows it.
         pub async fn describe(
             &mut self,
@@ -9431,6 +9701,14 @@ pub mod clients_server {
     pub trait Clients: std::marker::Send + std::marker::Sync + 'static {
         /// Lists connected clients and kept sessions.
         async fn list(
+            &self,
+            request: tonic::Request<super::ListClientsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListClientsReply>,
+            tonic::Status,
+        >;
+        /// The same as List. Use it with filters and orders: a node of 0.2.0 refuses this method, but would ignore those fields.
+        async fn search(
             &self,
             request: tonic::Request<super::ListClientsRequest>,
         ) -> std::result::Result<
@@ -9571,6 +9849,51 @@ pub mod clients_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/rookery.admin.v1.Clients/Search" => {
+                    #[allow(non_camel_case_types)]
+                    struct SearchSvc<T: Clients>(pub Arc<T>);
+                    impl<
+                        T: Clients,
+                    > tonic::server::UnaryService<super::ListClientsRequest>
+                    for SearchSvc<T> {
+                        type Response = super::ListClientsReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListClientsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Clients>::search(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SearchSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -9918,6 +10241,28 @@ pub mod audit_client {
                 .insert(GrpcMethod::new("rookery.admin.v1.Audit", "Read"));
             self.inner.unary(req, path, codec).await
         }
+        /// The same as Read. Use it with filters and orders: a node of 0.2.0 refuses this method, but would ignore those fields.
+        pub async fn search(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReadAuditRequest>,
+        ) -> std::result::Result<tonic::Response<super::ReadAuditReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.Audit/Search",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.Audit", "Search"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -9936,6 +10281,11 @@ pub mod audit_server {
         /// Returns the next records of the audit log, oldest first: every change that somebody made or tried to make, and every
         /// call that issued credentials. The cluster keeps the last 10,000 records.
         async fn read(
+            &self,
+            request: tonic::Request<super::ReadAuditRequest>,
+        ) -> std::result::Result<tonic::Response<super::ReadAuditReply>, tonic::Status>;
+        /// The same as Read. Use it with filters and orders: a node of 0.2.0 refuses this method, but would ignore those fields.
+        async fn search(
             &self,
             request: tonic::Request<super::ReadAuditRequest>,
         ) -> std::result::Result<tonic::Response<super::ReadAuditReply>, tonic::Status>;
@@ -10044,6 +10394,49 @@ pub mod audit_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ReadSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/rookery.admin.v1.Audit/Search" => {
+                    #[allow(non_camel_case_types)]
+                    struct SearchSvc<T: Audit>(pub Arc<T>);
+                    impl<T: Audit> tonic::server::UnaryService<super::ReadAuditRequest>
+                    for SearchSvc<T> {
+                        type Response = super::ReadAuditReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReadAuditRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Audit>::search(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SearchSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -14474,6 +14867,31 @@ pub mod users_client {
                 .insert(GrpcMethod::new("rookery.admin.v1.Users", "List"));
             self.inner.unary(req, path, codec).await
         }
+        /// The same as List. Use it with filters and orders: a node of 0.2.0 refuses this method, but would ignore those fields.
+        pub async fn search(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListUsersRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListUsersResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.Users/Search",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.Users", "Search"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Describes a user. Its hash is never shown.
         pub async fn describe(
             &mut self,
@@ -14573,6 +14991,14 @@ pub mod users_server {
         >;
         /// Lists users by name.
         async fn list(
+            &self,
+            request: tonic::Request<super::ListUsersRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListUsersResponse>,
+            tonic::Status,
+        >;
+        /// The same as List. Use it with filters and orders: a node of 0.2.0 refuses this method, but would ignore those fields.
+        async fn search(
             &self,
             request: tonic::Request<super::ListUsersRequest>,
         ) -> std::result::Result<
@@ -14790,6 +15216,49 @@ pub mod users_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/rookery.admin.v1.Users/Search" => {
+                    #[allow(non_camel_case_types)]
+                    struct SearchSvc<T: Users>(pub Arc<T>);
+                    impl<T: Users> tonic::server::UnaryService<super::ListUsersRequest>
+                    for SearchSvc<T> {
+                        type Response = super::ListUsersResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListUsersRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Users>::search(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SearchSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -17374,6 +17843,51 @@ pub mod traffic_client {
                 .insert(GrpcMethod::new("rookery.admin.v1.Traffic", "History"));
             self.inner.unary(req, path, codec).await
         }
+        /// The messages that were published since the previous call, with their publishers. A viewer gets no payloads and no
+        /// properties.
+        pub async fn tap(
+            &mut self,
+            request: impl tonic::IntoRequest<super::TapRequest>,
+        ) -> std::result::Result<tonic::Response<super::TapReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.Traffic/Tap",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.Traffic", "Tap"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// The CPU, memory, disk and connections of each node. Needs an API token for the whole cluster, but no majority.
+        pub async fn resources(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ResourcesRequest>,
+        ) -> std::result::Result<tonic::Response<super::ResourcesReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.Traffic/Resources",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.Traffic", "Resources"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -17405,6 +17919,17 @@ pub mod traffic_server {
             &self,
             request: tonic::Request<super::HistoryRequest>,
         ) -> std::result::Result<tonic::Response<super::HistoryReply>, tonic::Status>;
+        /// The messages that were published since the previous call, with their publishers. A viewer gets no payloads and no
+        /// properties.
+        async fn tap(
+            &self,
+            request: tonic::Request<super::TapRequest>,
+        ) -> std::result::Result<tonic::Response<super::TapReply>, tonic::Status>;
+        /// The CPU, memory, disk and connections of each node. Needs an API token for the whole cluster, but no majority.
+        async fn resources(
+            &self,
+            request: tonic::Request<super::ResourcesRequest>,
+        ) -> std::result::Result<tonic::Response<super::ResourcesReply>, tonic::Status>;
     }
     /// What flows through the brokers, on all nodes.
     #[derive(Debug)]
@@ -17597,6 +18122,92 @@ pub mod traffic_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = HistorySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/rookery.admin.v1.Traffic/Tap" => {
+                    #[allow(non_camel_case_types)]
+                    struct TapSvc<T: Traffic>(pub Arc<T>);
+                    impl<T: Traffic> tonic::server::UnaryService<super::TapRequest>
+                    for TapSvc<T> {
+                        type Response = super::TapReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::TapRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Traffic>::tap(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = TapSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/rookery.admin.v1.Traffic/Resources" => {
+                    #[allow(non_camel_case_types)]
+                    struct ResourcesSvc<T: Traffic>(pub Arc<T>);
+                    impl<T: Traffic> tonic::server::UnaryService<super::ResourcesRequest>
+                    for ResourcesSvc<T> {
+                        type Response = super::ResourcesReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ResourcesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Traffic>::resources(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ResourcesSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

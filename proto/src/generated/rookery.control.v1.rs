@@ -240,14 +240,17 @@ pub struct WaitAppliedResponse {
     #[prost(message, optional, tag = "1")]
     pub incarnation: ::core::option::Option<Incarnation>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ClientsRequest {
-    #[prost(oneof = "clients_request::Asked", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
+    #[prost(
+        oneof = "clients_request::Asked",
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11"
+    )]
     pub asked: ::core::option::Option<clients_request::Asked>,
 }
 /// Nested message and enum types in `ClientsRequest`.
 pub mod clients_request {
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Asked {
         #[prost(message, tag = "1")]
         List(super::ListedClients),
@@ -274,6 +277,9 @@ pub mod clients_request {
         /// A TrafficAsked of the cluster crate as postcard.
         #[prost(bytes, tag = "10")]
         Traffic(::prost::bytes::Bytes),
+        /// These clients, as a list shows them. Since 0.3.0.
+        #[prost(message, tag = "11")]
+        LookUp(super::ClientNames),
     }
 }
 /// Which messages are traced, see the cluster crate.
@@ -440,6 +446,22 @@ pub struct ClientRecord {
     pub subscribed: u32,
     #[prost(message, repeated, tag = "14")]
     pub subscriptions: ::prost::alloc::vec::Vec<SubscriptionRecord>,
+    /// The remaining fields exist since 0.3.0.
+    #[prost(string, tag = "15")]
+    pub user: ::prost::alloc::string::String,
+    /// The fingerprint of the session's owner; 0: none.
+    #[prost(fixed64, tag = "16")]
+    pub owner: u64,
+    /// The Permissions of the base crate as postcard.
+    #[prost(bytes = "bytes", optional, tag = "17")]
+    pub permissions: ::core::option::Option<::prost::bytes::Bytes>,
+    #[prost(uint64, tag = "18")]
+    pub queued_bytes: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ClientNames {
+    #[prost(message, repeated, tag = "1")]
+    pub names: ::prost::alloc::vec::Vec<ClientName>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SubscriptionRecord {
@@ -466,6 +488,9 @@ pub struct ConnectionRecord {
     pub reason: ::core::option::Option<u32>,
     #[prost(string, tag = "6")]
     pub why: ::prost::alloc::string::String,
+    /// Since 0.3.0.
+    #[prost(string, tag = "7")]
+    pub user: ::prost::alloc::string::String,
 }
 /// What became of the session of a client that was to be disconnected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]

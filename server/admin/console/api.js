@@ -10,11 +10,13 @@
  */
 
 const BASE = "/client/v4";
+/** The origin that has served this page, with the path prefix of a proxy. */
+export const HOME = new URL("..", location.href).href.slice(0, -1);
 const PROBE_MS = 2000;
 /** A node waits 3 s for the others during a read, and up to 15 s during a change. */
 const READ_MS = 7000;
 const CHANGE_MS = 30_000;
-const NO_MAJORITY = 2001;
+export const NO_MAJORITY = 2001;
 export const DONE_WITH_WARNING = 2003;
 export const INVALID_TOKEN = 10000;
 
@@ -28,7 +30,7 @@ export class Refusal extends Error {
 }
 
 /** Where requests go, and with which API token. */
-export const connection = { origin: location.origin, node: "", token: "" };
+export const connection = { origin: HOME, node: "", token: "" };
 export const directory = { cluster: "", domain: "", nodes: /** @type {NodeAddresses[]} */ ([]) };
 /** @type {Record<string, Operation>} */
 export const operations = {};
@@ -44,7 +46,7 @@ async function exchange(url, timeout, request = {}) {
 
 /** Must finish before anything else here is used. */
 export async function discover() {
-  const reading = fetch(`${BASE}/openapi.json`).then((response) => response.json());
+  const reading = fetch(`${HOME}${BASE}/openapi.json`).then((response) => response.json());
   const [found, { paths }] = await Promise.all([exchange("nodes", READ_MS), reading]);
   Object.assign(directory, found);
   connection.node = directory.nodes[0]?.name ?? "";
@@ -75,7 +77,7 @@ export function isUsable(url) {
 
 /** The next node that is ready. If none is: the current one if it answers, or else any that does. */
 async function bestNode() {
-  const all = [location.origin, ...directory.nodes.slice(1).flatMap((node) => node.console ?? [])].filter(isUsable);
+  const all = [HOME, ...directory.nodes.slice(1).flatMap((node) => node.console ?? [])].filter(isUsable);
   const next = all.indexOf(connection.origin) + 1;
   const probes = [...all.slice(next), ...all.slice(0, next)].map((origin) => ({
     origin,

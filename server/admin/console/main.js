@@ -5,9 +5,12 @@ import { auditPage } from "./admin/audit.js";
 import { orBacklog } from "./admin/backlog.js";
 import { ingestsPage, linksPage, pushPage, queuesPage } from "./admin/delivery.js";
 import { hookPage, hubsPage } from "./admin/hooks.js";
+import { limitsPage } from "./admin/limits.js";
 import { ssoPage } from "./admin/sso.js";
-import { brokersPage, limitsPage, namespacesPage } from "./admin/tenants.js";
-import { INVALID_TOKEN, Refusal, call, connection, discover } from "./api.js";
+import { brokersPage, namespacesPage } from "./admin/tenants.js";
+import { HOME, INVALID_TOKEN, Refusal, call, connection, discover } from "./api.js";
+import { overviewPage } from "./brokers/overview.js";
+import { usagePage } from "./brokers/usage.js";
 import { clientsPage } from "./clients/page.js";
 import { refusalsPage } from "./clients/refusals.js";
 import { tracePage } from "./clients/trace.js";
@@ -30,6 +33,8 @@ const MENU = {
   "": {
     login: { title: "Sign in", render: () => signInPage(signedIn), offered: () => !me },
     cluster: { title: "Cluster", render: clusterPage, offered: coversCluster },
+    usage: { title: "Usage", render: usagePage },
+    overview: { title: "Overview", render: overviewPage, needs: "broker" },
     topics: { title: "Topics", render: topicsPage, needs: "broker" },
     clients: { title: "Clients", render: orBacklog(clientsPage), needs: "broker" },
     refusals: { title: "Refusals", render: refusalsPage },
@@ -174,7 +179,7 @@ async function show() {
 
 function showMove() {
   const link = h("a", { href: `${connection.origin}/console/`, target: "_blank" }, connection.node);
-  const hasMoved = connection.origin !== location.origin;
+  const hasMoved = connection.origin !== HOME;
   update(
     banner,
     hasMoved &&

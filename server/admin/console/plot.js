@@ -1,7 +1,7 @@
 // A line chart that ends now.
 
 import { h, svg, update } from "./dom.js";
-import { duration, short, time } from "./format.js";
+import { duration, short, size, time } from "./format.js";
 
 /** @typedef {{name: string, points: [at: number, value: number][]}} Series The oldest point first. */
 
@@ -18,17 +18,18 @@ function scale(values, isCount) {
   return [Math.floor(least / step), Math.ceil(most / step)].map((steps) => Number((steps * step).toPrecision(15)));
 }
 
-/** @param {string} title @param {Series[]} all @param {boolean} isCount Counts are rounded, and their axis begins at 0. */
-export function plot(title, all, isCount) {
+/**
+ * @param {string} title @param {Series[]} all @param {boolean} isCount Counts are rounded, and their axis begins at 0.
+ * @param {{isBytes?: boolean, href?: string}} options The title leads to `href`.
+ */
+export function plot(title, all, isCount, { isBytes, href } = {}) {
   const now = Date.now();
-  const text = isCount ? short : String;
+  const text = isBytes ? size : isCount ? short : String;
   const points = all.flatMap((series) => series.points);
   const age = now - Math.min(now, ...points.map(([at]) => at));
   const span = SPANS_MS.find((it) => it >= age) ?? age;
-  const [low, high] = scale(
-    points.map(([, value]) => value),
-    isCount,
-  );
+  const values = points.map(([, value]) => value);
+  const [low, high] = isBytes ? [0, 2 ** Math.ceil(Math.log2(Math.max(1, ...values)))] : scale(values, isCount);
 
   /** @param {number} moment */
   const valuesAt = (moment) =>
@@ -62,7 +63,7 @@ export function plot(title, all, isCount) {
   return h(
     "figure",
     { class: "plot", "aria-label": title },
-    h("figcaption", {}, h("div", {}, title), valuesAt(Infinity)),
+    h("figcaption", {}, h("div", {}, href ? h("a", { href }, title) : title), valuesAt(Infinity)),
     h("div", { class: "axis y" }, h("span", {}, text(high)), h("span", {}, text(low))),
     h("div", { class: "canvas", onpointermove }, picture, h("div", { class: "tip" })),
     h("div", { class: "axis x" }, h("span", {}, `${duration(span)} ago`), h("span", {}, "now")),

@@ -110,12 +110,19 @@ export function form(submit, ...content) {
 /** @param {string} text */
 export const submit = (text) => h("button", { class: "primary" }, text);
 
+/**
+ * A size that a table aligns like a number.
+ * @param {number} value
+ */
+export const sizeCell = (value) => h("data", { value }, size(value));
+
 /** @template T @param {T[]} items @param {string} empty @param {(item: T) => Record<string, Child>} cells By heading. */
 export function table(items, empty, cells) {
   if (items.length === 0) return h("p", { class: "empty" }, prose(empty));
   const rows = items.map((item) => Object.entries(cells(item)));
   /** @param {string} heading @param {Child} value */
-  const kind = (heading, value) => (heading === "Actions" ? "actions" : typeof value === "number" && "number");
+  const kind = (heading, value) =>
+    heading === "Actions" ? "actions" : (typeof value === "number" || value instanceof HTMLDataElement) && "number";
   const head = rows[0].map(([heading, value]) => h("th", { class: kind(heading, value) }, h("span", {}, heading)));
   /** @param {[string, Child]} cell */
   function cell([heading, value]) {
@@ -140,6 +147,17 @@ export function facts(all) {
     known.map(([name, value]) => h("div", {}, h("dt", {}, name), h("dd", {}, value))),
   );
 }
+
+/**
+ * The properties of a message, for `facts`.
+ * @param {Partial<import("./operations").RetainedMessage>} message
+ */
+export const propertiesOf = (message) => ({
+  "Content type": message.content_type,
+  "Response topic": message.response_topic,
+  "Correlation data": message.correlation_data ?? message.correlation_data_base64,
+  "User properties": message.user_properties?.map(([name, value]) => h("div", {}, mono(`${name}: ${value}`))),
+});
 
 /** @param {Payload} payload */
 export function payloadBlock(payload) {
@@ -197,6 +215,11 @@ export class Pager {
     const step = (text, to) => button(text, () => to && this.#go(to), { "aria-disabled": String(!to) });
     const [back, on] = [trail.length > 0 && trail.slice(0, -1), next !== "" && [...trail, next]];
     return (back || on) && row(step("Previous", back), step("Next", on));
+  }
+
+  /** Returns to the first part. */
+  reset() {
+    this.#go([]);
   }
 
   /** @param {string[]} trail */

@@ -27,7 +27,7 @@ use rookery_query::clients::HubCommand;
 use rookery_query::requests::IngestBacklog;
 use rookery_query::status::{IngestStatus, NodeStatus, PushStatus};
 use rookery_query::{Handlers, Queries};
-use rookery_shard::worker_api::ClientsAsked;
+use rookery_shard::worker_api::{ClientsAsked, TapWanted};
 use rustls::ServerConfig;
 use tokio::net::TcpListener;
 use tokio::sync::{oneshot, watch};
@@ -68,6 +68,7 @@ mod rest;
 mod retries;
 mod revocations;
 mod roles;
+mod search;
 mod sign_in;
 mod throttle;
 mod usage;
@@ -188,6 +189,7 @@ impl PeerChannels for NoPeers {
 
 fn handlers(metadata: &Metadata) -> Handlers {
     let mut table = Handlers::default();
+    table.add(&(), async |(), _, _: TapWanted| Some(<_>::default()));
     table.add(&(), async |(), _, NodeStatus| Some(Default::default()));
     table.add(&(), async |(), _, IngestBacklog| Some(Vec::new()));
     table.add(&(), async |(), _, _: IngestStatus| Some(ingests::progress()));

@@ -41,7 +41,7 @@ impl Query for ClientsAsked {
             | Self::Partitions(broker) => Some(*broker),
             Self::Traffic(TrafficAsked::Sample(wanted)) => Some(wanted.broker),
             Self::Traffic(TrafficAsked::Retained(wanted)) => Some(wanted.broker),
-            Self::List(_) | Self::Traffic(TrafficAsked::Counters(_)) => None,
+            Self::List(_) | Self::LookUp(_) | Self::Traffic(TrafficAsked::Counters(_)) => None,
         }
     }
 
@@ -54,6 +54,7 @@ impl Query for ClientsAsked {
 pub fn join(asked: &ClientsAsked, replies: Vec<ClientsFound>) -> ClientsFound {
     let most = match asked {
         ClientsAsked::List(wanted) => wanted.most.clamp(1, CLIENTS_PER_PAGE),
+        ClientsAsked::LookUp(keys) => keys.len(),
         ClientsAsked::Describe(_) | ClientsAsked::Kick { .. } => 1,
         _ => 0,
     };

@@ -8,6 +8,7 @@
 pub mod backlogs;
 pub mod certificates;
 pub mod clients;
+pub mod diagnostics;
 mod handlers;
 mod numbered;
 mod queries;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::stream::{self, BoxStream, StreamExt as _};
-use rookery_base::ids::CellId;
+use rookery_base::ids::{BrokerId, CellId};
 use rookery_net::Purpose;
 use rookery_proto::homes::Part;
 use rookery_proto::homes::home_calls_client::HomeCallsClient;
@@ -27,6 +27,11 @@ pub trait Numbered: Serialize + DeserializeOwned + Clone + Send + Sync + 'static
     const DEADLINE: Duration;
     /// See [`Query::Reply`].
     type Response: Serialize + DeserializeOwned + Send + 'static;
+
+    /// See [`Query::broker`].
+    fn only_broker(&self) -> Option<BrokerId> {
+        None
+    }
 }
 
 impl<Q: Numbered> Query for Q {
@@ -34,6 +39,10 @@ impl<Q: Numbered> Query for Q {
 
     fn deadline(&self) -> Duration {
         Q::DEADLINE
+    }
+
+    fn broker(&self) -> Option<BrokerId> {
+        self.only_broker()
     }
 
     async fn send(self, to: Peer<'_>) -> Result<Self::Reply, Status> {

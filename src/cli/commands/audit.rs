@@ -36,6 +36,30 @@ pub struct AuditCommand {
     /// Keep running, and follow new records.
     #[arg(long)]
     follow: bool,
+    /// Show only so many records, the newest first.
+    #[arg(long, value_name = "N", conflicts_with_all = ["to", "follow"], value_parser = clap::value_parser!(u32).range(1..=1000))]
+    last: Option<u32>,
+    #[command(flatten)]
+    filter: Filter,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Args)]
+struct Filter {
+    /// Only records whose author, address, action, subject, details or reason contains this, in any letter case.
+    #[arg(long, value_name = "TEXT")]
+    search: Option<String>,
+    /// Only records with exactly this author.
+    #[arg(long, value_name = "NAME")]
+    who: Option<String>,
+    /// Only records with this outcome.
+    #[arg(long, value_parser = ["done", "refused"])]
+    outcome: Option<String>,
+    /// Only records from this time on, such as 2027-01-31T08:00:00Z.
+    #[arg(long, value_name = "TIME")]
+    since: Option<String>,
+    /// Only records before this time.
+    #[arg(long, value_name = "TIME")]
+    until: Option<String>,
 }
 
 pub fn run(command: &AuditCommand) -> Result<(), Failure> {
@@ -43,7 +67,7 @@ pub fn run(command: &AuditCommand) -> Result<(), Failure> {
     let mut after = file.as_ref().map_or(command.after.unwrap_or_default(), |(_, last)| *last);
     let mut failing = false;
     loop {
-        let reply = match read(&command.api, after) {
+        let reply = match read(command, after) {
             Err(failure) if command.follow && failure.may_pass() => {
                 if !std::mem::replace(&mut failing, true) {
                     tell(&format!("rookery: {}; still trying", plain(&failure.to_string())));
@@ -61,7 +85,7 @@ pub fn run(command: &AuditCommand) -> Result<(), Failure> {
             Some((file, _)) => append(file, &reply.records).map_err(|error| failed(command.to.as_deref(), &error))?,
             None => reply.records.iter().for_each(|record| output::print(&shown(command.api.output, record))),
         }
-        let more = reply.next > after;
+        let more = reply.next > after && command.last.is_none();
         after = reply.next;
         if !more && !command.follow {
             return Ok(());
@@ -73,9 +97,18 @@ pub fn run(command: &AuditCommand) -> Result<(), Failure> {
 }
 
 /// Finds the server each time: with `--data-dir`, the token is valid only for some minutes.
-fn read(options: &ApiOptions, after: u64) -> Result<ReadAuditReply, Failure> {
-    let message = ReadAuditRequest { after, limit: 0, before: None };
-    call!(Api::find(options)?, AuditClient.read(message))
+fn read(command: &AuditCommand, after: u64) -> Result<ReadAuditReply, Failure> {
+    let Filter { search, who, outcome, since, until } = command.filter.clone();
+    let [search, who, outcome, since, until] = [search, who, outcome, since, until].map(Option::unwrap_or_default);
+    let limit = command.last.unwrap_or(0);
+    let before = command.last.is_some().then_some(0);
+    let message = ReadAuditRequest { after, limit, before, search, who, outcome, since, until };
+    let api = Api::find(&command.api)?;
+    if command.filter == Filter::default() {
+        call!(api, AuditClient.read(message))
+    } else {
+        call!(api, AuditClient.search(message))
+    }
 }
 
 fn shown(output: Output, record: &AuditRecord) -> String {

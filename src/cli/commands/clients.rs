@@ -11,6 +11,7 @@ use rookery_base::plain::plain;
 use rookery_proto::admin::clients_client::ClientsClient;
 use rookery_proto::admin::{
     Client, DescribeClientRequest, KickClientRequest, ListClientsRequest, ListRefusalsReply, ListRefusalsRequest,
+    Permissions,
 };
 use rookery_telemetry::tell;
 use serde_json::{Value, json};
@@ -38,6 +39,29 @@ pub struct Which {
     namespace: String,
 }
 
+/// The filters and orders that need a search.
+#[derive(Debug, Default, PartialEq, Args)]
+pub struct Selection {
+    /// Only those whose client ID or user name contains this, in any letter case.
+    #[arg(long, value_name = "TEXT")]
+    search: Option<String>,
+    /// Only those of this user.
+    #[arg(long, value_name = "NAME")]
+    user: Option<String>,
+    /// Only connected clients, or only offline sessions.
+    #[arg(long, value_parser = ["connected", "away"])]
+    state: Option<String>,
+    /// Only connections from this IP address.
+    #[arg(long, value_name = "IP")]
+    address: Option<String>,
+    /// What to sort by. Client IDs ascend, which is the default, and the other values descend.
+    #[arg(long, value_parser = ["client_id", "since", "queued", "queued_bytes", "subscriptions"])]
+    sort: Option<String>,
+    /// Reverse the order.
+    #[arg(long)]
+    reverse: bool,
+}
+
 #[derive(Debug, Subcommand)]
 pub enum ClientCommand {
     /// List connected clients and persistent sessions.
@@ -54,7 +78,9 @@ pub enum ClientCommand {
         /// Only those whose client IDs begin with this.
         #[arg(long, value_name = "TEXT")]
         prefix: Option<String>,
-        /// Maximum number of clients, sorted by client ID.
+        #[command(flatten)]
+        selection: Selection,
+        /// Maximum number of clients.
         #[arg(long, value_name = "NUMBER", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
         limit: u32,
     },
@@ -72,7 +98,7 @@ pub enum ClientCommand {
         #[arg(long, value_name = "NUMBER", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1000))]
         limit: u32,
     },
-    /// Describe a client: its node, subscriptions and queue, and how its last ten connections ended.
+    /// Describe a client: its user, permissions, subscriptions and queue, and how its last ten connections ended.
     Describe {
         #[command(flatten)]
         which: Which,
@@ -93,7 +119,8 @@ pub fn run(api: &Api, command: ClientCommand) -> Result<(), Failure> {
         | ClientCommand::Refusals { broker: Some(_), namespace: None, .. } => {
             return Err(Failure::usage("the namespace of the broker is missing").hint("set --namespace"));
         }
-        ClientCommand::List { broker, namespace, node, prefix, limit } => {
+        ClientCommand::List { broker, namespace, node, prefix, selection, limit } => {
+            let is_search = selection != Selection::default();
             let mut message = ListClientsRequest {
                 namespace: namespace.unwrap_or_default(),
                 broker: broker.unwrap_or_default(),
@@ -101,12 +128,22 @@ pub fn run(api: &Api, command: ClientCommand) -> Result<(), Failure> {
                 prefix: prefix.unwrap_or_default(),
                 limit: 0,
                 after: String::new(),
+                search: selection.search.unwrap_or_default(),
+                user: selection.user.unwrap_or_default(),
+                state: selection.state.unwrap_or_default(),
+                address: selection.address.unwrap_or_default(),
+                sort: selection.sort.unwrap_or_default(),
+                reverse: selection.reverse,
             };
             let (mut clients, mut absent) = (Vec::new(), Vec::new());
             loop {
                 let missing = limit.saturating_sub(u32::try_from(clients.len()).unwrap_or(u32::MAX));
                 message.limit = missing.min(PART);
-                let part = call!(api, ClientsClient.list(message))?;
+                let part = if is_search {
+                    call!(api, ClientsClient.search(message))?
+                } else {
+                    call!(api, ClientsClient.list(message))?
+                };
                 clients.extend(part.clients);
                 absent.extend(part.absent);
                 message.after = part.next;
@@ -163,7 +200,19 @@ fn list(output: Output, clients: &[Client], next: &str, absent: &[String]) {
     match output {
         Output::Json => output::json(&json!({"clients": objects, "next": next, "absent": absent})),
         Output::Table => {
-            let columns = ["client_id", "broker", "namespace", "state", "node", "since", "address", "credential"];
+            let columns = [
+                "client_id",
+                "broker",
+                "namespace",
+                "state",
+                "node",
+                "since",
+                "address",
+                "credential",
+                "user",
+                "queued",
+                "queued_bytes",
+            ];
             output::list(output, &columns, &objects);
             if !next.is_empty() {
                 tell("there may be more: --limit shows them");
@@ -202,7 +251,15 @@ fn describe(output: Output, client: &Client) {
     match output {
         Output::Json => return output::json(&as_released(Described(client.clone()).value(), client)),
         Output::Table if client.state == "gone" => output::object(output, KNOWN_WHEN_GONE, client),
-        Output::Table => output::describe(output, client),
+        Output::Table => {
+            let members = client.json().into_members();
+            let fields = members.iter().map(|(name, _)| name.as_str()).filter(|name| *name != "permissions");
+            output::object(output, &Vec::from_iter(fields), client);
+        }
+    }
+    if let Some(permissions) = &client.permissions {
+        output::print("");
+        print_permissions(permissions);
     }
     if client.dropped > 0 {
         output::print("");
@@ -214,10 +271,23 @@ fn describe(output: Output, client: &Client) {
     }
     if !client.connects.is_empty() {
         output::print("");
-        let columns = ["connected_on", "ended_on", "node", "address", "credential", "reason"];
+        let columns = ["connected_on", "ended_on", "node", "address", "credential", "user", "reason"];
         output::list(output, &columns, &client.connects);
     }
     warn(&client.absent);
+}
+
+fn print_permissions(Permissions { acls, bounds, truncated }: &Permissions) {
+    let acls = acls.iter().enumerate().map(|(index, acl)| (if index == 0 { "ACL" } else { "otherwise" }, acl));
+    let rows = acls.chain(bounds.iter().map(|bound| ("only within", bound))).map(|(label, topics)| {
+        let mut row = topics.value();
+        row["permissions"] = label.into();
+        row
+    });
+    output::list(Output::Table, &["permissions", "publish", "subscribe", "deny"], &Vec::from_iter(rows));
+    if *truncated {
+        tell("further filters are not shown");
+    }
 }
 
 /// Where the REST API has null, the command line has always printed an empty text.

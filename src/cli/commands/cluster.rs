@@ -5,6 +5,7 @@ mod ca;
 mod drain;
 mod recover;
 mod remove;
+mod resources;
 mod service;
 
 use std::collections::BTreeSet;
@@ -177,6 +178,8 @@ pub enum ClusterCommand {
     Ca(ca::CaCommand),
     /// List the nodes.
     Members,
+    /// Show the CPU, memory, disk and connections of each node.
+    Resources,
     /// Show whether the cluster is healthy and what is wrong, with the leases of all nodes and the leaders of all Raft
     /// groups.
     Status,
@@ -242,6 +245,7 @@ pub fn run(options: &ApiOptions, command: ClusterCommand) -> Result<(), Failure>
             output::list(options.output, &columns, &reply.members);
             Ok(())
         }
+        ClusterCommand::Resources => resources::show(&Api::find(options)?),
         ClusterCommand::Status => status(options),
     }
 }

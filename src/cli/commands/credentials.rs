@@ -121,6 +121,8 @@ pub enum CredentialCommand {
         #[arg(long, value_name = "ID")]
         client_id: Option<String>,
         #[command(flatten)]
+        selection: stored::Selection,
+        #[command(flatten)]
         paging: Paging,
     },
     /// Delete passwords permanently: no node accepts them any more, and connections that use them are closed.
@@ -195,8 +197,8 @@ pub fn run(api: &Api, command: CredentialCommand) -> Result<(), Failure> {
             let all = read_pages!(api, paging, BrokersClient.show_revocations(message).revocations)?;
             output::list(api.output, &["jti", "client_id", "revoked_on"], &all);
         }
-        CredentialCommand::ShowCredentials { which, client_id, paging } => {
-            stored::show(api, which, client_id, &paging)?
+        CredentialCommand::ShowCredentials { which, client_id, selection, paging } => {
+            stored::show(api, which, client_id, selection, &paging)?
         }
         CredentialCommand::DeleteCredentials { which, credentials } => stored::delete(api, which, credentials)?,
     }

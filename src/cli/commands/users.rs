@@ -109,6 +109,15 @@ pub enum UserCommand {
     List {
         #[command(flatten)]
         of: Of,
+        /// Only those whose names contain this, in any letter case.
+        #[arg(long, value_name = "TEXT")]
+        search: Option<String>,
+        /// Only those with this hash algorithm, such as bcrypt. `none`: those without a password.
+        #[arg(long, value_name = "NAME")]
+        algorithm: Option<String>,
+        /// Reverse the order.
+        #[arg(long)]
+        reverse: bool,
         #[command(flatten)]
         paging: Paging,
     },
@@ -154,13 +163,16 @@ pub fn run(api: &Api, command: UserCommand) -> Result<(), Failure> {
                 Output::Table => output::print(&format!("users imported: {}", users.len())),
             }
         }
-        UserCommand::List { of: Of { broker, namespace }, paging } => {
-            let message = ListUsersRequest { namespace, broker, ..<_>::default() };
-            output::list(
-                api.output,
-                &["name", "algorithm", "topics"],
-                &read_pages!(api, paging, Users.list(message).users)?,
-            );
+        UserCommand::List { of: Of { broker, namespace }, search, algorithm, reverse, paging } => {
+            let is_search = search.is_some() || algorithm.is_some() || reverse;
+            let [search, algorithm] = [search, algorithm].map(Option::unwrap_or_default);
+            let message = ListUsersRequest { namespace, broker, search, algorithm, reverse, ..<_>::default() };
+            let users = if is_search {
+                read_pages!(api, paging, Users.search(message).users)?
+            } else {
+                read_pages!(api, paging, Users.list(message).users)?
+            };
+            output::list(api.output, &["name", "algorithm", "topics"], &users);
         }
         UserCommand::Describe(which) => output::describe(api.output, &call!(api, Users.describe(named(which)))?),
         UserCommand::Delete(which) => {

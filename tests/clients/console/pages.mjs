@@ -5,7 +5,23 @@ import { once } from "node:events";
 import { readFileSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
 import { test } from "node:test";
-import { apiToken, card, fill, go, info, mqtt, open, origin, press, row, sees, shell } from "./support.mjs";
+import {
+  apiToken,
+  card,
+  comeBack,
+  confirm,
+  fill,
+  go,
+  info,
+  mqtt,
+  open,
+  origin,
+  press,
+  row,
+  runCommand,
+  sees,
+  shell,
+} from "./support.mjs";
 import { declarations } from "./types.mjs";
 
 const MARKUP = `<img src=x onerror="alert('&')">`;
@@ -18,27 +34,6 @@ const failing = createServer((_, response) => response.writeHead(500, { connecti
   .unref();
 await once(failing, "listening");
 const failingUrl = `http://127.0.0.1:${failing.address().port}/s3cret`;
-
-async function confirm(page, values = {}) {
-  const dialog = page.getByRole("dialog");
-  await fill(dialog, values);
-  await dialog.locator(".primary, .danger").click();
-  await page.waitForFunction(() => !document.querySelector("dialog [aria-busy]"));
-  assert.deepEqual(await dialog.locator(".notice.bad").allInnerTexts(), []);
-  const secrets = await dialog.locator("pre").allInnerTexts();
-  await page.keyboard.press("Escape");
-  return secrets;
-}
-
-/** As when the user returns from a terminal, which saves the wait for the next reading. */
-const comeBack = (page) => page.evaluate(() => dispatchEvent(new Event("visibilitychange")));
-
-async function runCommand(page, values = {}) {
-  await fill(page.getByRole("dialog"), values);
-  await shell(`echo ${values.Password} > FILE; ${await page.getByRole("dialog").locator("pre").innerText()}`);
-  await press(page, "Cancel");
-  await comeBack(page);
-}
 
 async function loaded(page) {
   await page.waitForFunction(() => document.querySelector("main .card") && !document.querySelector(".loading"));
@@ -191,7 +186,7 @@ test("a client is found, traced and kicked", async () => {
   await page.getByRole("link", { name: "..", exact: true }).click();
   await sees(page, "cannot send the name");
   await page.goBack();
-  await fill(page, { "Client ID begins with": "<img" });
+  await fill(page, { Search: "<IMG" });
   await row(page, "node-3").waitFor({ state: "detached" });
   await page.getByRole("link", { name: id }).click();
   await sees(card(page, "Subscriptions"), "orders/#");

@@ -93,3 +93,24 @@ export async function sees(within, text) {
 export async function fill(within, values) {
   for (const [label, value] of Object.entries(values)) await within.getByLabel(label, { exact: true }).fill(value);
 }
+
+export async function confirm(page, values = {}) {
+  const dialog = page.getByRole("dialog");
+  await fill(dialog, values);
+  await dialog.locator(".primary, .danger").click();
+  await page.waitForFunction(() => !document.querySelector("dialog [aria-busy]"));
+  assert.deepEqual(await dialog.locator(".notice.bad").allInnerTexts(), []);
+  const secrets = await dialog.locator("pre").allInnerTexts();
+  await page.keyboard.press("Escape");
+  return secrets;
+}
+
+/** As when the user returns from a terminal, which saves the wait for the next reading. */
+export const comeBack = (page) => page.evaluate(() => dispatchEvent(new Event("visibilitychange")));
+
+export async function runCommand(page, values = {}) {
+  await fill(page.getByRole("dialog"), values);
+  await shell(`echo ${values.Password} > FILE; ${await page.getByRole("dialog").locator("pre").innerText()}`);
+  await press(page, "Cancel");
+  await comeBack(page);
+}

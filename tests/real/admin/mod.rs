@@ -5,6 +5,7 @@ mod long_lists;
 mod messages;
 pub mod rest;
 mod schema;
+mod search;
 mod usage;
 mod watch;
 mod who_is_connected;

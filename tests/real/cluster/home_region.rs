@@ -7,7 +7,7 @@ use tokio::process::Command;
 
 use crate::dev::Cluster;
 use crate::features::ingest::http;
-use crate::harness::{PROGRAM, connect, free_address, in_regions, next_message, output};
+use crate::harness::{PROGRAM, connect, free_address, in_regions, json_of, next_message, output};
 use crate::mqtt::sessions::{session, settled};
 use crate::operations::backup::finds_messages;
 use crate::operations::bad_start::settings;
@@ -41,6 +41,8 @@ async fn a_home_serves_far_clients_and_programs_and_is_restored() {
     let broker = cli(&cluster, "broker describe plant").await.unwrap();
     assert_eq!((broker["home"].as_str(), broker["cut_off_limit"].as_u64()), (Some("eu"), Some(86_400)));
     assert!(broker["bears"].as_str().unwrap().starts_with("the failure of one node in eu"), "{broker}");
+    let tolerated = json_of(&cluster, "cluster status").await["bears"].to_string();
+    assert!(tolerated.contains("not the region eu (it has the only data of its home brokers)"), "{tolerated}");
     cli(&cluster, "queue create news --filter news/# --keep 1h --broker plant").await.unwrap();
     let issued = cli(&cluster, "broker issue plant --number 2").await.unwrap();
     let issued = issued.as_object().unwrap().iter().map(|(id, token)| (id.clone(), token.as_str().unwrap().to_owned()));

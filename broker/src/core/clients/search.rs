@@ -45,6 +45,11 @@ impl Clients {
         find(&self.served, wanted)
     }
 
+    /// The connected clients in the order of their keys.
+    pub fn served_from(&self, from: Bound<ClientKey>) -> impl Iterator<Item = (ClientKey, ConnKey)> {
+        self.served.range((from, Bound::Unbounded)).map(|(client, key)| (client.clone(), *key))
+    }
+
     /// The connection `key`; `None` if it is gone.
     pub fn line(&self, key: ConnKey) -> Option<Line> {
         let conn = self.conn(key)?;

@@ -77,9 +77,11 @@ fn p14_what_a_worker_reports_comes_back_in_the_events() {
         json!({"event": "connected", "time_ms": 1_000_000, "session_present": false, "session_expiry": 0}),
         json!({"event": "disconnected", "time_ms": 1_002_000, "reason": "taken_over", "reason_code": 0x8e, "detail": "session taken over"}),
     ];
+    let acl = json!({"publish": ["#", "$events/#"], "subscribe": ["#", "$events/#"], "deny": []});
     let common = json!({
         "client_id": client, "epoch": 7, "node": "1", "address": "127.0.0.1:9", "transport": "mqtt", "protocol": "3.1.1",
-        "credential": format!("jti-{client}"), "keep_alive": 30,
+        "credential": format!("jti-{client}"), "keep_alive": 30, "user": null,
+        "permissions": {"acls": [acl], "bounds": [], "truncated": false},
     });
     let expected = expected.map(|mut event| {
         common.as_object().into_iter().flatten().for_each(|(name, value)| event[name] = value.clone());

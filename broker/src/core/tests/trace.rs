@@ -1,6 +1,6 @@
 //! The steps of messages that administrators see.
 
-use rookery_shard::worker_api::{TraceWanted, TracedStep};
+use rookery_shard::worker_api::{TapWanted, TraceWanted, TracedStep};
 
 use super::*;
 
@@ -109,4 +109,23 @@ fn a_will_is_traced_like_any_message_of_its_client() {
     w.core.trace(w.now, &of_client);
     super::wills::fire(&mut w, 1, &super::wills::will(QoS::AtMostOnce, false));
     assert_eq!(words(&w.core.trace(w.now, &of_client).steps), [("t", "published", "w")]);
+}
+
+#[test]
+fn a_tap_is_bounded_by_the_memory_of_its_broker_and_ends_when_nobody_asks() {
+    let mut w = World::new();
+    let budgets = crate::budgets::Budgets::new(0, 8000);
+    w.core.share_budget(budgets.clone());
+    let (p, _) = w.connect(Version::V5, "p");
+    let wanted = Arc::new(TapWanted { tap: 1, broker: B, filters: vec!["t".into()], with_content: true, most: 100 });
+    w.core.tap(w.now, wanted.clone());
+    (1..=100).for_each(|id| publish(&mut w, p, if id == 1 { "other" } else { "t" }, id));
+    let seen = w.core.tap(w.now, wanted);
+    assert_eq!((&*seen.messages[0].client, &*seen.messages[0].topic), ("p", "t"));
+    assert!(seen.missed > 0 && seen.messages.len() as u64 + seen.missed == 99);
+    publish(&mut w, p, "t", 101);
+    w.now = w.now + Duration::from_secs(20);
+    w.step(Input::Tick);
+    assert!(!w.core.samplers.are_on());
+    assert_eq!(budgets.stats().clients, 0);
 }

@@ -8,7 +8,8 @@ use rookery_base::ids::{BrokerId, Epoch, NodeId, is_link_client_id, is_push_clie
 
 use super::durable::Session;
 use crate::worker_api::{
-    CLIENTS_PER_PAGE, ClientKey, ClientsFound, ClientsWanted, Seek, SeenClient, shown_subscriptions,
+    CLIENTS_PER_PAGE, ClientFacts, ClientKey, ClientScan, ClientsFound, ClientsWanted, Seek, SeenClient,
+    shown_subscriptions,
 };
 use crate::{ClaimKey, Delivery, Queue, ShardState};
 
@@ -68,6 +69,39 @@ impl ShardState {
         ((served.count() + internal.count()) as u64, next.cloned())
     }
 
+    /// Scans the next slice of the sessions. See [`ClientScan::slice`].
+    pub fn scan_sessions(&self, scan: &mut ClientScan, (node, now): (NodeId, UnixMillis)) -> bool {
+        let ranks_connected = scan.order().is_by_queue();
+        let rows_from = |from: Bound<ClientKey>| {
+            let rows =
+                self.sessions.range((from.map(|(broker, client)| ClaimKey { broker, client }), Bound::Unbounded));
+            rows.map(|(key, session)| ((key.broker, key.client.clone()), (key, session)))
+        };
+        scan.slice(rows_from, |(key, session)| {
+            let holder = self.holder(key);
+            if holder.is_some() && !ranks_connected {
+                return None;
+            }
+            let queue = self.queue(session.id)?;
+            Some(ClientFacts {
+                owner: session.owner,
+                is_connected: holder.is_some(),
+                node: holder.map_or(node, |held| held.claim.by.incarnation.node),
+                address: None,
+                since: self.offline_since(key, session, queue, now),
+                queued: queue.size().messages,
+                queued_bytes: queue.size().bytes,
+                subscriptions: session.subscriptions.len() as u64,
+            })
+        })
+    }
+
+    /// A client's session as if it had no connection.
+    pub fn look_up_session(&self, (broker, client): &ClientKey, at: (NodeId, UnixMillis)) -> Option<SeenClient> {
+        let key = ClaimKey { broker: *broker, client: client.clone() };
+        self.see(&key, self.sessions.get(&key)?, at)
+    }
+
     /// A client's session as if it had no connection, with its subscriptions.
     pub fn describe_session(&self, key: &ClaimKey, at: (NodeId, UnixMillis)) -> Option<SeenClient> {
         let session = self.sessions.get(key)?;
@@ -79,22 +113,33 @@ impl ShardState {
         let (queue, count) = (self.queue(session.id)?, |count: u64| u32::try_from(count).unwrap_or(u32::MAX));
         let (state, expiry) = (queue.state(), self.lasts(key, session).unwrap_or(0));
         let sent: u64 = state.waiting.within(0..state.sent).map(|range| range.end - range.start).sum();
-        // After a crash or a restore, only the time at which the session expires says about when its connection was lost.
-        let away_for = |ends: u64| (u64::from(expiry) * 1000).saturating_sub(ends.saturating_sub(self.time));
-        let estimate = session.ends.map_or(0, |ends| now.0.saturating_sub(away_for(ends)));
         Some(SeenClient {
             key: (key.broker, key.client.clone()),
             node,
             epoch: Epoch(0),
             connection: None,
-            since: Some(queue.left_at()).filter(|at| at.0 > 0).unwrap_or(UnixMillis(estimate)),
+            since: self.offline_since(key, session, queue, now),
             credential: String::new(),
+            user: String::new(),
+            owner: session.owner,
+            permissions: None,
             session_expiry: expiry,
             queued: count(queue.size().messages.saturating_sub(sent)),
+            queued_bytes: queue.size().bytes,
             unacknowledged: count(sent + state.releasing.count()),
             subscribed: count(session.subscriptions.len() as u64),
             subscriptions: Vec::new(),
         })
+    }
+
+    fn offline_since(&self, key: &ClaimKey, session: &Session, queue: &Queue, now: UnixMillis) -> UnixMillis {
+        if queue.left_at().0 > 0 {
+            return queue.left_at();
+        }
+        // After a crash or a restore, only the time at which the session expires says about when its connection was lost.
+        let expiry = self.lasts(key, session).unwrap_or(0);
+        let away_for = |ends: u64| (u64::from(expiry) * 1000).saturating_sub(ends.saturating_sub(self.time));
+        UnixMillis(session.ends.map_or(0, |ends| now.0.saturating_sub(away_for(ends))))
     }
 
     /// The queues without a connection that have a filter for `topic`.

@@ -5,8 +5,10 @@ use std::sync::Arc;
 
 use rookery_base::clock::UnixMillis;
 use rookery_base::ids::{BrokerId, ClientId, Epoch, NodeId};
+use rookery_base::topics::Permissions;
+use serde::{Deserialize, Serialize};
 
-use super::{SeenPartition, SeenTraffic, Subscription, TraceWanted, TracedStep, TrafficAsked};
+use super::{Owner, SeenPartition, SeenTraffic, Subscription, TraceWanted, TracedStep, TrafficAsked};
 
 /// A client, by its broker and its client ID. Lists have this order.
 pub type ClientKey = (BrokerId, ClientId);
@@ -37,6 +39,8 @@ pub fn shown_subscriptions(all: impl IntoIterator<Item = Subscription>) -> Vec<S
 pub enum ClientsAsked {
     /// Some of its clients.
     List(ClientsWanted),
+    /// At most [`CLIENTS_PER_PAGE`] clients, as a list shows them.
+    LookUp(Vec<ClientKey>),
     /// One client, with its subscriptions and its last connections.
     Describe(ClientKey),
     /// Disconnect a client.
@@ -62,7 +66,7 @@ pub enum ClientsAsked {
 }
 
 /// Which clients are listed.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientsWanted {
     /// Their brokers, sorted. Empty: all.
     pub brokers: Vec<BrokerId>,
@@ -125,10 +129,18 @@ pub struct SeenClient {
     pub since: UnixMillis,
     /// The ID of its credential; empty if the node does not know it.
     pub credential: String,
+    /// The user of its connection; empty if there is none.
+    pub user: String,
+    /// The fingerprint of its user. A shard does not know the name.
+    pub owner: Option<Owner>,
+    /// The permissions of its connection.
+    pub permissions: Option<Permissions>,
     /// How long its session outlives the connection, seconds.
     pub session_expiry: u32,
     /// Messages that wait in its queue.
     pub queued: u32,
+    /// The size of its queue.
+    pub queued_bytes: u64,
     /// Messages that were sent, and that it has yet to acknowledge.
     pub unacknowledged: u32,
     /// How many subscriptions it has.
@@ -159,6 +171,8 @@ pub struct EndedConnection {
     pub from: SocketAddr,
     /// The ID of the credential.
     pub credential: String,
+    /// Its user; empty if there was none.
+    pub user: String,
     /// When it began.
     pub began: UnixMillis,
     /// When it ended.
@@ -242,6 +256,7 @@ impl ClientsFound {
             if later.key == first.key && later.epoch == Epoch(0) {
                 let in_shard = later.queued.saturating_add(later.unacknowledged);
                 first.queued = first.queued.max(in_shard.saturating_sub(first.unacknowledged));
+                first.queued_bytes = later.queued_bytes;
             }
             later.key == first.key
         });
@@ -280,6 +295,10 @@ mod tests {
             credential: "jti".into(),
             session_expiry: 0,
             queued: 0,
+            queued_bytes: 0,
+            user: String::new(),
+            owner: None,
+            permissions: None,
             unacknowledged: 0,
             subscribed: 0,
             subscriptions: Vec::new(),

@@ -2,19 +2,20 @@
 
 import { call } from "../api.js";
 import { h } from "../dom.js";
+import { Filters, REVERSE } from "../filters.js";
 import { time } from "../format.js";
 import { inBroker, inNamespace } from "../forms/command.js";
 import { action, secrets } from "../forms/dialog.js";
-import { live, refresh } from "../poll.js";
-import { me } from "../session.js";
-import { Pager, badge, card, mono, muted, notice, table } from "../widgets.js";
+import { live } from "../poll.js";
+import { href, me } from "../session.js";
+import { badge, card, mono, muted, notice, table } from "../widgets.js";
 import { EVERY_MS, durationField, listCard, named, secretField } from "./resource.js";
+import { accessRules, rightFields, rightList } from "./rules.js";
 
 /** @import {User} from "../operations" */
 /** @import {Scope, Visit} from "../session.js" */
 
 const PASSWORD = { ...secretField("password", "password-file"), required: true };
-const RIGHTS = /** @type {const} */ (["publish", "subscribe", "deny"]);
 
 /** @param {Scope} scope @param {"token" | "password"} kind */
 function issuing(scope, kind) {
@@ -43,23 +44,41 @@ function issuing(scope, kind) {
 }
 
 /** @param {Visit} visit */
-function passwords({ scope, signal }) {
-  const pager = new Pager(refresh);
-  return live(signal, EVERY_MS, async () => {
-    const { credentials, next } = await call("listCredentials", { ...scope, after: pager.position });
-    const rows = table(credentials, "No passwords yet.", ({ client_id, jti, expires_on, revoked }) => ({
-      "Client ID": [client_id, " ", revoked && badge("bad", "revoked")],
-      "Credential ID": mono(jti),
-      Expires: time(expires_on) || "never",
-      Actions: action("Delete", "deleteCredentials", {
-        title: `Delete the password of ${client_id}`,
-        warning: "The client is disconnected, and the password never works again.",
-        request: { ...scope, jti: [jti] },
-        command: inNamespace(scope, "broker delete-credentials", [scope.broker, jti]),
+function passwords({ scope, query, signal }) {
+  const filters = new Filters(query, {
+    search: { label: "Search", placeholder: "Client ID or credential ID" },
+    state: { label: "State", choices: { "": "any", valid: "valid", expired: "expired", revoked: "revoked" } },
+    sort: { label: "Sort by", choices: { "": "client ID", issued: "oldest", expires: "next to expire" } },
+    reverse: REVERSE,
+  });
+  const { pager } = filters;
+  const list = live(signal, EVERY_MS, async () => {
+    const { credentials, next } = await call("listCredentials", {
+      ...scope,
+      sort: "client_id",
+      ...filters.values,
+      after: pager.position,
+      per_page: 50,
+    });
+    const rows = table(
+      credentials,
+      filters.empty("No passwords yet."),
+      ({ client_id, jti, issued_on, expires_on, revoked }) => ({
+        "Client ID": [client_id, " ", revoked && badge("bad", "revoked")],
+        "Credential ID": mono(jti),
+        Issued: time(issued_on),
+        Expires: time(expires_on) || "never",
+        Actions: action("Delete", "deleteCredentials", {
+          title: `Delete the password of ${client_id}`,
+          warning: "The client is disconnected, and the password never works again.",
+          request: { ...scope, jti: [jti] },
+          command: inNamespace(scope, "broker delete-credentials", [scope.broker, jti]),
+        }),
       }),
-    }));
+    );
     return [rows, pager.buttons(next)];
   });
+  return [filters.element, list];
 }
 
 /** @param {Visit} visit */
@@ -101,22 +120,25 @@ export function credentialsPage(visit) {
   ];
 }
 
-/** @param {User["topics"]} topics */
-const rightFields = (topics) => RIGHTS.map((right) => ({ name: `topics.${right}`, initial: topics?.[right] }));
-
 /** @param {Visit} visit */
-export function usersPage({ scope, signal }) {
+export function usersPage(visit) {
+  const { scope, query, signal } = visit;
+  const filters = new Filters(query, {
+    search: { label: "Search", placeholder: "Part of a name" },
+    algorithm: { label: "Hash algorithm", placeholder: "such as bcrypt, or none" },
+    reverse: REVERSE,
+  });
   /** @param {User} user */
-  function cells({ name, topics }) {
+  function cells({ name, topics, algorithm }) {
     const request = { ...scope, user: name };
     const command = inBroker(scope, "user update", [name]);
     const change = { request, command, about: "The user's connections are closed." };
-    const rights =
-      topics && RIGHTS.map((right) => topics[right].map((filter) => h("div", {}, `${right} `, mono(filter))));
     return {
       Name: named(name),
-      Topics: rights ?? "as the broker allows",
+      Hash: algorithm ?? "none",
+      Topics: rightList(topics) ?? "as the broker allows",
       Actions: [
+        h("a", { class: "button", href: href("clients", { user: name }) }, "Clients"),
         action("Password", "updateUser", {
           title: `Change the password of ${name}`,
           ...change,
@@ -144,7 +166,7 @@ export function usersPage({ scope, signal }) {
       ],
     };
   }
-  return listCard(signal, {
+  const users = listCard(signal, {
     title: `Users of ${scope.broker}`,
     about: "A user connects with a name and a password, under any client ID.",
     tools: action("New user", "createUser", {
@@ -153,9 +175,11 @@ export function usersPage({ scope, signal }) {
       command: inBroker(scope, "user create"),
       fields: ["name", PASSWORD, ...rightFields(null)],
     }),
-    load: (page) => call("listUsers", { ...scope, ...page }),
+    load: (page) => call("listUsers", { ...scope, ...filters.values, ...page }),
     cells,
+    filters,
   });
+  return [users, accessRules(visit)];
 }
 
 /** @param {Visit} visit */

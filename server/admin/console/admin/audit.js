@@ -2,17 +2,28 @@
 
 import { call } from "../api.js";
 import { h } from "../dom.js";
+import { Filters } from "../filters.js";
 import { time } from "../format.js";
-import { live, refresh } from "../poll.js";
-import { Pager, badge, card, table } from "../widgets.js";
+import { live } from "../poll.js";
+import { badge, card, table } from "../widgets.js";
 import { EVERY_MS } from "./resource.js";
 
 /** @param {import("../session.js").Visit} visit */
-export function auditPage({ signal }) {
-  const pager = new Pager(refresh);
+export function auditPage({ query, signal }) {
+  const filters = new Filters(query, {
+    search: { label: "Search", placeholder: "Person, change or subject" },
+    outcome: { label: "Outcome", choices: { "": "any", done: "done", refused: "refused" } },
+    since: { label: "From", type: "datetime-local" },
+    until: { label: "Until", type: "datetime-local" },
+  });
+  const { pager } = filters;
   const rows = live(signal, EVERY_MS, async () => {
-    const { records, next } = await call("readAuditLog", { before: Number(pager.position), limit: 50 });
-    const all = table(records, "Nothing was changed yet.", (it) => ({
+    const { records, next } = await call("readAuditLog", {
+      ...filters.values,
+      before: Number(pager.position),
+      limit: 50,
+    });
+    const all = table(records, filters.empty("Nothing was changed yet."), (it) => ({
       Time: time(it.at),
       Who: [it.who, h("small", {}, [it.door, it.address].filter(Boolean).join(" from "))],
       Change: h("b", {}, it.action),
@@ -21,5 +32,5 @@ export function auditPage({ signal }) {
     }));
     return [all, pager.buttons(next ? String(next) : "")];
   });
-  return card("Changes, the latest first", [], rows);
+  return card("Changes, the latest first", [], filters.element, rows);
 }

@@ -7,7 +7,7 @@ import { inBroker } from "../forms/command.js";
 import { action } from "../forms/dialog.js";
 import { live, refresh } from "../poll.js";
 import { href, may } from "../session.js";
-import { Pager, card, facts, mono, muted, payloadBlock, row, table } from "../widgets.js";
+import { Pager, card, facts, mono, muted, payloadBlock, propertiesOf, row, table } from "../widgets.js";
 import { EVERY_MS } from "./resource.js";
 
 /** @import {Child} from "../dom.js" */
@@ -138,10 +138,7 @@ async function details(backlog, id) {
     Queued: time(message.queued_on),
     Deliveries: message.deliveries,
     Expires: time(message.expires_on),
-    "Content type": message.content_type,
-    "Response topic": message.response_topic,
-    "Correlation data": message.correlation_data ?? message.correlation_data_base64,
-    "User properties": message.user_properties?.map(([name, value]) => h("div", {}, mono(`${name}: ${value}`))),
+    ...propertiesOf(message),
   });
   const payload = may("user") ? payloadBlock(payloadOf(message)) : muted("A viewer sees no payloads.");
   return card(`Message ${id}`, actionsFor(backlog, message), about, payload);

@@ -8,7 +8,7 @@ import { action, secrets } from "../forms/dialog.js";
 import { coversNamespace, href, may } from "../session.js";
 import { mono, notice, row } from "../widgets.js";
 import { backlogLink } from "./backlog.js";
-import { durationField, lastError, listCard, named, secretField, stateBadge } from "./resource.js";
+import { durationField, lastError, listCard, named, secretField, stateBadge, switchField } from "./resource.js";
 
 /** @import {Field} from "../forms/inputs.js" */
 /** @import {Ingest, Link, Operations, PushSubscription, Queue} from "../operations" */
@@ -19,6 +19,11 @@ const DEAD_LETTERS = {
   name: "dead_letter_topic",
   hint: "For messages that the URL does not take. Empty: they are sent until it does.",
 };
+const LOGIN_FIELDS = [
+  { name: "client_id", label: "Client ID", hint: "At the other broker." },
+  { name: "user_name", flag: "user" },
+  secretField("password", "password-file"),
+];
 const HEADERS = { name: "headers", flag: "header" };
 
 /**
@@ -32,12 +37,6 @@ function changesOf(scope, noun, parameter, name) {
     request: { ...scope, [parameter]: name },
     command: inBroker(scope, `${noun} ${verb.toLowerCase()}`, [name]),
   });
-}
-
-/** @param {string} name @param {boolean} [current] @returns {Field} */
-function switchField(name, current) {
-  const flag = name.replaceAll("_", "-");
-  return { name, current, flag: (isOn) => ({ [isOn ? flag : `${flag}=false`]: true }) };
 }
 
 /**
@@ -129,7 +128,12 @@ export function pushPage({ scope, signal }) {
           : action("Pause", "pausePushSubscription", change("Pause")),
         action("Edit", "updatePushSubscription", {
           ...change("Update"),
-          fields: [{ ...URL_FIELD, current: push.url }, { ...DEAD_LETTERS, current: push.dead_letter_topic }, HEADERS],
+          fields: [
+            { ...URL_FIELD, current: push.url },
+            { ...DEAD_LETTERS, current: push.dead_letter_topic },
+            { name: "attempts", current: push.attempts },
+            HEADERS,
+          ],
         }),
         action("Delete", "deletePushSubscription", {
           ...change("Delete"),
@@ -191,6 +195,22 @@ export function linksPage({ scope, signal }) {
         link.state === "paused"
           ? action("Resume", "resumeLink", change("Resume"))
           : action("Pause", "pauseLink", change("Pause")),
+        action("Edit", "updateLink", {
+          ...change("Update"),
+          about: "`rookery link update` also changes the rules and certificates.",
+          fields: [
+            switchField("copy_retained", link.copy_retained),
+            { name: "clean_session", current: link.clean_session },
+            { name: "state_topic", current: link.state_topic },
+            {
+              name: "url",
+              label: "URL",
+              flag: "to",
+              hint: "Empty: as it is. A URL replaces all credentials, certificates and connection options.",
+            },
+            ...LOGIN_FIELDS,
+          ],
+        }),
         action("Delete", "deleteLink", {
           ...change("Delete"),
           warning: "The messages that it has not forwarded are lost.",
@@ -212,9 +232,7 @@ export function linksPage({ scope, signal }) {
         "direction",
         "copy_retained",
         "clean_session",
-        { name: "client_id", label: "Client ID", hint: "At the other broker." },
-        { name: "user_name", flag: "user" },
-        secretField("password", "password-file"),
+        ...LOGIN_FIELDS,
       ],
     }),
     load: (page) => call("listLinks", { ...scope, ...page }),
@@ -244,6 +262,26 @@ export function ingestsPage({ scope, query, signal }) {
       "Last error": lastError({ last_error: ingest.error ?? null }),
       Actions: [
         may("user") && h("a", { class: "button", href: href("ingests", { ingest: ingest.name }) }, "Keys"),
+        action("Edit", "updateIngest", {
+          ...change("Update"),
+          fields: [
+            { name: "destination", current: ingest.destination },
+            switchField("replicated", ingest.replicated),
+            {
+              name: "seal_age_ms",
+              label: "Seal age (ms)",
+              current: ingest.seal_age_ms,
+              flag: (ms) => ({ "seal-age": `${ms}ms` }),
+            },
+            { name: "seal_bytes", label: "Seal size (bytes)", current: ingest.seal_bytes, flag: "seal-size" },
+            { name: "s3_endpoint", current: ingest.s3_endpoint },
+            { name: "s3_region", current: ingest.s3_region },
+            { name: "s3_access_key_id", label: "S3 access key ID", hint: "Empty: as it is." },
+            secretField("s3_secret_access_key", "s3-secret-file"),
+            "check",
+          ],
+          done: ({ warnings = [] }) => warnings.length > 0 && warnings.map((warning) => notice("warn", warning)),
+        }),
         action("Delete", "deleteIngest", {
           ...change("Delete"),
           warning: "Its keys stop working, and what it has not delivered may be lost.",

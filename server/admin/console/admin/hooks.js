@@ -139,7 +139,7 @@ export function hubsPage({ scope, query, signal }) {
         all.map(async (hub) => ({ ...hub, ...(await call("describeHookStatus", { ...scope, broker: hub.broker })) })),
       );
     },
-    cells: ({ name, endpoint, handlers, hub_handlers }) => ({
+    cells: ({ name, endpoint, handlers, hub_handlers, anonymous, client_certificates }) => ({
       Name: [h("a", { href: href("hubs", { hub: name }) }, name), h("small", {}, mono(endpoint))],
       Handlers: handlers.length,
       ...lastRequest(hub_handlers),
@@ -149,6 +149,19 @@ export function hubsPage({ scope, query, signal }) {
           request: { ...scope, hub: name },
           command: inNamespace(scope, "hub key show", [name]),
           done: connectionStrings,
+        }),
+        action("Edit", "updateHub", {
+          title: `Change the hub ${name}`,
+          request: { ...scope, hub: name },
+          command: inNamespace(scope, "hub update", [name]),
+          fields: [
+            { name: "anonymous", current: anonymous, flag: (it) => ({ anonymous: String(it) }) },
+            {
+              name: "client_certificates",
+              current: client_certificates,
+              flag: (it) => ({ "client-certificates": String(it) }),
+            },
+          ],
         }),
         action("Delete", "deleteHub", {
           title: `Delete the hub ${name}`,

@@ -16,19 +16,19 @@ const PER_PAGE = 50;
  * @template T
  * @param {AbortSignal} signal
  * @param {{title: string, about: string, tools: Child, load: (page: {page: number, per_page: number}) => Promise<T[]>,
- *   cells: (item: T) => Record<string, Child>}} resource
+ *   cells: (item: T) => Record<string, Child>, filters?: import("../filters.js").Filters}} resource
  */
-export function listCard(signal, { title, about, tools, load, cells }) {
-  const pager = new Pager(refresh);
+export function listCard(signal, { title, about, tools, load, cells, filters }) {
+  const pager = filters?.pager ?? new Pager(refresh);
   const rows = live(signal, EVERY_MS, async () => {
     const page = Number(pager.position || 1);
     const items = await load({ page, per_page: PER_PAGE });
     return [
-      table(items, page > 1 ? "No more." : "None yet.", cells),
+      table(items, page > 1 ? "No more." : (filters?.empty("None yet.") ?? "None yet."), cells),
       pager.buttons(items.length === PER_PAGE ? String(page + 1) : ""),
     ];
   });
-  return card(title, tools, muted(prose(about)), rows);
+  return card(title, tools, muted(prose(about)), filters?.element, rows);
 }
 
 /** @param {string} name @param {Child} [below] */
@@ -71,6 +71,12 @@ export function durationField(name, label, hint) {
     label,
     hint,
     kind: "duration",
-    flag: (value) => ({ [name.replace(/_s$/, "")]: withUnit(Number(value)) }),
+    flag: (value) => ({ [name.replace(/_s$/, "").replaceAll("_", "-")]: withUnit(Number(value)) }),
   };
+}
+
+/** @param {string} name @param {boolean} [current] @returns {Field} */
+export function switchField(name, current) {
+  const flag = name.replaceAll("_", "-");
+  return { name, current, flag: (isOn) => ({ [isOn ? flag : `${flag}=false`]: true }) };
 }

@@ -1,14 +1,13 @@
-// Namespaces, brokers and their limits.
+// Namespaces and brokers.
 
 import { call } from "../api.js";
 import { h } from "../dom.js";
-import { duration, size, time, whole } from "../format.js";
+import { duration, time } from "../format.js";
 import { inNamespace } from "../forms/command.js";
 import { action } from "../forms/dialog.js";
-import { live } from "../poll.js";
 import { href, me } from "../session.js";
-import { badge, card, mono, muted, prose, table } from "../widgets.js";
-import { EVERY_MS, durationField, listCard } from "./resource.js";
+import { badge, mono } from "../widgets.js";
+import { durationField, listCard } from "./resource.js";
 
 /** @import {Visit} from "../session.js" */
 
@@ -31,13 +30,24 @@ export function namespacesPage({ scope: { account }, signal }) {
       Name: h("a", { href: href("brokers", { namespace: name, broker: "" }) }, name),
       Description: description,
       Created: time(created_on),
-      Actions: action("Delete", "deleteNamespace", {
-        title: `Delete the namespace ${name}`,
-        warning: "Its API tokens are deleted with it. It must have no brokers.",
-        role: "admin",
-        request: { account, namespace: name },
-        command: { verb: "namespace delete", names: [name] },
-      }),
+      Actions: [
+        action("Rename", "renameNamespace", {
+          title: `Rename the namespace ${name}`,
+          about: "Its former host names keep working.",
+          role: "admin",
+          request: { account, namespace: name },
+          command: { verb: "namespace rename", names: [name] },
+          fields: ["name"],
+          done: (renamed) => location.assign(href("namespaces", { namespace: renamed.name, broker: "" })),
+        }),
+        action("Delete", "deleteNamespace", {
+          title: `Delete the namespace ${name}`,
+          warning: "Its API tokens are deleted with it. It must have no brokers.",
+          role: "admin",
+          request: { account, namespace: name },
+          command: { verb: "namespace delete", names: [name] },
+        }),
+      ],
     }),
   });
 }
@@ -66,7 +76,7 @@ export function brokersPage({ scope, signal }) {
     },
     cells: ({ name, description, endpoint, home, expiration, hub }) => ({
       Name: [
-        h("a", { href: href("topics", { broker: name }) }, name),
+        h("a", { href: href("overview", { broker: name }) }, name),
         " ",
         hub && badge("plain", `hub ${hub.name}`),
         h("small", {}, description),
@@ -85,6 +95,15 @@ export function brokersPage({ scope, signal }) {
           ],
         }),
         !hub &&
+          action("Rename", "updateBroker", {
+            title: `Rename the broker ${name}`,
+            about: "Its former host name keeps working.",
+            request: { ...scope, broker: name },
+            command: inNamespace(scope, "broker rename", [name]),
+            fields: [{ name: "name", required: true }],
+            done: (renamed) => location.assign(href("brokers", { broker: renamed.name })),
+          }),
+        !hub &&
           action("Delete", "deleteBroker", {
             title: `Delete the broker ${name}`,
             warning:
@@ -96,42 +115,4 @@ export function brokersPage({ scope, signal }) {
       ],
     }),
   });
-}
-
-/** @param {string} name @param {string} value */
-function readable(name, value) {
-  const number = Number(value);
-  if (!number) return value;
-  if (name.includes("bytes")) return number % 1024 ? `${whole(number)} B` : size(number);
-  return /(?<!_per)_s$/.test(name) ? duration(number * 1000) : whole(number);
-}
-
-/** @param {Visit} visit */
-export function limitsPage({ scope, signal }) {
-  const hint = "Sizes and times can have units, such as `64MiB` and `30d`.";
-  const rows = live(signal, EVERY_MS, async () => {
-    const [broker, limits] = await Promise.all([call("describeBroker", scope), call("listLimits", scope)]);
-    const all = table(limits, "", ({ name, value, meaning, choices }) => ({
-      Limit: [mono(name), h("small", {}, prose(meaning))],
-      Value: [readable(name, value), " ", name in broker.limits && badge("warn", "changed")],
-      Actions: action("Edit", "updateBroker", {
-        title: `Change ${name}`,
-        about: meaning,
-        request: scope,
-        command: inNamespace(scope, "broker update", [scope.broker]),
-        fields: [
-          {
-            name: `limits.${name}`,
-            label: "Value",
-            ...(choices.length > 0 ? { choices } : { hint }),
-            current: value,
-            required: true,
-            flag: (it) => ({ set: `${name}=${it}` }),
-          },
-        ],
-      }),
-    }));
-    return [muted("Those that are not marked come from the preset ", mono(broker.preset), "."), all];
-  });
-  return card(`Limits of ${scope.broker}`, [], rows);
 }

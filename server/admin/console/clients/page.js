@@ -1,62 +1,22 @@
 // The clients of a broker, and one of them in detail.
 
 import { backlogLink } from "../admin/backlog.js";
+import { rightList } from "../admin/rules.js";
 import { call } from "../api.js";
 import { h } from "../dom.js";
-import { duration, time, whole } from "../format.js";
+import { duration, size, time, whole } from "../format.js";
 import { inBroker } from "../forms/command.js";
 import { action } from "../forms/dialog.js";
-import { live, refresh } from "../poll.js";
+import { live } from "../poll.js";
 import { href, may } from "../session.js";
-import { Pager, absent, badge, card, facts, input, mono, row, table } from "../widgets.js";
+import { absent, card, facts, mono, muted, row, table } from "../widgets.js";
+import { EVERY_MS, clientList, clientState, userLink } from "./list.js";
 import { refusalTable } from "./refusals.js";
 
 /** @import {Client} from "../operations" */
 /** @import {Scope, Visit} from "../session.js" */
 
-const EVERY_MS = 3000;
-const OWN_PAGES = Object.entries({ "$queue/": "queues", "$push/": "push", "$link/": "links" });
 const NEVER_EXPIRES = 2 ** 32 - 1;
-
-/** @param {Client} client */
-const state = ({ state }) => badge(state === "connected" ? "good" : "plain", state === "away" ? "offline" : state);
-
-/**
- * Queues, push subscriptions and links have client IDs too, but pages of their own.
- * @param {string} id
- */
-export function clientLink(id) {
-  const page = OWN_PAGES.find(([prefix]) => id.startsWith(prefix))?.[1];
-  return h("a", { href: page ? href(page) : href("clients", { client: id }) }, id);
-}
-
-/** @param {Visit} visit */
-function list({ scope, signal }) {
-  let pager = new Pager(refresh);
-  const prefix = input({ type: "search", placeholder: "Client ID begins with", "aria-label": "Client ID begins with" });
-  prefix.oninput = () => {
-    pager = new Pager(refresh);
-    refresh();
-  };
-  const rows = live(signal, EVERY_MS, async () => {
-    const found = await call("listClients", { ...scope, prefix: prefix.value, after: pager.position, limit: 50 });
-    const empty = prefix.value
-      ? "No client ID begins with this."
-      : "No client is connected, and there is no persistent session.";
-    const clients = table(found.clients, empty, (client) => ({
-      "Client ID": clientLink(client.client_id),
-      State: state(client),
-      Since: time(client.since),
-      Node: client.node,
-      Address: client.address === "0.0.0.0:0" ? "inside the node" : mono(client.address),
-      Subscriptions: client.subscription_count,
-      Queued: client.queued,
-    }));
-    return [absent(found.absent), clients, pager.buttons(found.next)];
-  });
-  const refused = h("a", { href: href("refusals") }, "Missing one? See the refusals");
-  return card("Connections and sessions", refused, row(prefix), rows);
-}
 
 /** @param {Scope} scope @param {Client} client */
 function tools(scope, { client_id: id, state, session_expiry }) {
@@ -80,11 +40,23 @@ function tools(scope, { client_id: id, state, session_expiry }) {
   ];
 }
 
+/** @param {Client} client */
+function permissions({ permissions }) {
+  if (!permissions) return muted("They are known only while the client is connected.");
+  const { acls, bounds, truncated } = permissions;
+  return [
+    acls.map((acl, index) => h("div", {}, index > 0 && h("small", {}, "For other topics"), rightList(acl))),
+    bounds.map((bound) => h("div", {}, h("small", {}, "Only within"), rightList(bound))),
+    muted(truncated ? "Further filters are not shown." : "Everything else is forbidden."),
+  ];
+}
+
 /** @param {Scope} scope @param {string} id */
 async function describe(scope, id) {
   const client = await call("describeClient", { ...scope, client: id });
   const about = facts({
-    State: state(client),
+    State: clientState(client),
+    User: userLink(client.user),
     Since: time(client.since),
     Node: client.node,
     Address: client.address,
@@ -95,6 +67,7 @@ async function describe(scope, id) {
         ? "never"
         : client.session_expiry > 0 && duration(client.session_expiry * 1000),
     Queued: whole(client.queued),
+    "Queue size": client.queued_bytes > 0 && size(client.queued_bytes),
     Unacknowledged: whole(client.unacknowledged),
     Dropped: client.dropped > 0 && `${whole(client.dropped)}, last at ${time(client.last_dropped_on)}`,
     Credential: client.credential,
@@ -108,12 +81,18 @@ async function describe(scope, id) {
     Ended: time(it.ended_on),
     Node: it.node,
     Address: mono(it.address),
+    User: it.user,
     Reason: it.reason,
   }));
   return [
     absent(client.absent),
     card(id, tools(scope, client), about),
-    card("Subscriptions", [], subscriptions),
+    h(
+      "div",
+      { class: "columns even" },
+      card("Subscriptions", [], subscriptions),
+      card("Permissions", [], permissions(client)),
+    ),
     card("Last connections", [], connections),
   ];
 }
@@ -122,7 +101,7 @@ async function describe(scope, id) {
 export function clientsPage(visit) {
   const { scope, query, signal } = visit;
   const id = query.get("client");
-  if (!id) return list(visit);
+  if (!id) return clientList(visit);
   const refusals = live(signal, EVERY_MS, async () =>
     refusalTable(await call("listRefusals", { ...scope, client_id: id })),
   );

@@ -26,7 +26,7 @@ import {
 
 const MAX_STEPS = 200;
 /** @type {Record<string, import("../widgets.js").Tone>} */
-const TONES = { refused: "bad", dropped: "bad", queued: "warn", sent: "good", acknowledged: "good" };
+const TONES = { refused: "bad", dropped: "bad", queued: "warn", skipped: "warn", sent: "good", acknowledged: "good" };
 
 /** @param {Scope & {client_id: string, topic: string}} wanted @param {AbortSignal} signal */
 function steps(wanted, signal) {

@@ -3,6 +3,7 @@
 import { call } from "../api.js";
 import { h } from "../dom.js";
 import { plot } from "../plot.js";
+import { href } from "../session.js";
 import { muted } from "../widgets.js";
 
 /** @import {NodeHistory} from "../operations" */
@@ -47,18 +48,17 @@ export async function historyPlots() {
     }
     return { name, points: points.reverse() };
   }
-  const plots = Object.entries({
-    Connections: [sum("connections")],
-    "Messages a second": [sum("received", "in", interval_s), sum("sent", "out", interval_s)],
-    "Drops a second": [sum("dropped", "", interval_s)],
-    "Queued messages": [sum("queued")],
-  });
+  /** @param {string} title @param {string} sort The same figure by broker. @param {Series[]} series */
+  const tile = (title, sort, ...series) =>
+    h("div", { class: "card" }, plot(title, series, true, { href: href("usage", { sort }) }));
+  const plots = [
+    tile("Connections", "connections", sum("connections")),
+    tile("Messages a second", "received_messages", sum("received", "in", interval_s), sum("sent", "out", interval_s)),
+    tile("Drops a second", "dropped", sum("dropped", "", interval_s)),
+    tile("Queued messages", "queued_messages", sum("queued")),
+  ];
   return [
-    h(
-      "div",
-      { class: "tiles" },
-      plots.map(([title, series]) => h("div", { class: "card" }, plot(title, series, true))),
-    ),
+    h("div", { class: "tiles" }, plots),
     absent.length > 0 && muted(`The plots have no current figures from ${absent.join(", ")}.`),
   ];
 }

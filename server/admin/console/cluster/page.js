@@ -1,13 +1,16 @@
 // The health of the cluster, its nodes, and what moves between them.
 
+import { durationField } from "../admin/resource.js";
 import { call, connection, moveOn } from "../api.js";
+import { queuedBytes } from "../brokers/usage.js";
 import { h } from "../dom.js";
 import { count } from "../format.js";
 import { action } from "../forms/dialog.js";
 import { live } from "../poll.js";
-import { badge, card, facts, mono, notice, table } from "../widgets.js";
+import { badge, card, facts, mono, muted, notice, table } from "../widgets.js";
 import { historyPlots } from "./history.js";
 import { nodeMap, stateOf } from "./map.js";
+import { resourceCells, watchResources } from "./resources.js";
 
 /** @import {ClusterStatus, Member} from "../operations" */
 /** @import {Visit} from "../session.js" */
@@ -61,7 +64,7 @@ function health(status, members) {
     drains(status),
     moves(status),
     status.in_minority &&
-      notice("warn", "This is the view of a node without a majority. Nodes that it cannot reach may be serving."),
+      muted("This is the view of a node without a majority. Nodes that it cannot reach may be serving."),
   );
 }
 
@@ -87,6 +90,27 @@ function nodeActions({ name, drained }) {
   ];
 }
 
+/** @param {ClusterStatus} status */
+function settings({ settings }) {
+  if (!settings) return undefined;
+  const current = settings.replace_after > 0 ? `${settings.replace_after} s` : "unlimited";
+  return action("Edit settings", "updateCluster", {
+    title: "Change the cluster's settings",
+    role: "admin",
+    request: {},
+    command: { verb: "cluster update" },
+    fields: [
+      { name: "replicas", current: settings.replicas },
+      durationField(
+        "replace_after",
+        "Replace after",
+        `How long a node may be down before its replicas move. Now: ${current}.`,
+      ),
+      { name: "transient_refusals", current: settings.transient_refusals },
+    ],
+  });
+}
+
 /** @returns {Promise<import("../dom.js").Child>} */
 async function overview(mayMove = true) {
   const { origin } = connection;
@@ -97,22 +121,27 @@ async function overview(mayMove = true) {
     if (connection.origin !== origin) return overview(false);
   }
   const nodes = table(members, "", (member) => ({
-    Node: h("b", {}, member.name),
+    Node: [h("b", {}, member.name), h("small", {}, mono(member.address))],
     State: badge(...stateOf(status, member)),
     ...(members.some((it) => it.region || it.zone) && {
       Region: [member.region, member.zone].filter(Boolean).join(" / "),
     }),
+    ...resourceCells(member.name),
     Metadata: status.in_minority ? "unknown" : member.role,
     Replicas: status.groups.filter((group) => group.planned.includes(member.id)).length,
-    Address: mono(member.address),
     Version: member.version,
     Actions: nodeActions(member),
   }));
   return [
     h("div", { class: "columns overview" }, health(status, members), card("Round trips", [], nodeMap(status, members))),
-    card("Nodes", [], nodes),
+    card("Nodes", settings(status), nodes),
   ];
 }
 
 /** @param {Visit} visit */
-export const clusterPage = ({ signal }) => [live(signal, 10_000, historyPlots), live(signal, 2000, overview)];
+export const clusterPage = ({ signal }) => [
+  live(signal, 10_000, historyPlots),
+  watchResources(signal),
+  live(signal, 2000, overview),
+  queuedBytes(signal),
+];

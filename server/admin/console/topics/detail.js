@@ -1,7 +1,7 @@
-// One topic: its last value, plots of its numbers, its retained message and its subscribers.
+// One topic: its last value, plots of its numbers, its retained message, subscribers and recent messages.
 
 import { call } from "../api.js";
-import { clientLink } from "../clients/page.js";
+import { clientLink } from "../clients/list.js";
 import { h } from "../dom.js";
 import { count, decoded, numbersIn, short, size, time, whole } from "../format.js";
 import { inBroker } from "../forms/command.js";
@@ -9,8 +9,9 @@ import { action } from "../forms/dialog.js";
 import { plot } from "../plot.js";
 import { live } from "../poll.js";
 import { href, may } from "../session.js";
-import { absent, facts, muted, payloadBlock, row, table } from "../widgets.js";
+import { absent, facts, muted, payloadBlock, propertiesOf, row, table } from "../widgets.js";
 import { SAMPLE_EVERY_MS, sampler } from "./feed.js";
+import { recentMessages } from "./recent.js";
 
 /** @import {Encoded} from "../format.js" */
 /** @import {Series} from "../plot.js" */
@@ -104,7 +105,7 @@ async function retained(scope, entry) {
   const { messages } = await call("listRetained", { ...scope, filter: entry.path, payload_bytes: PAYLOAD_BYTES });
   return messages.map((message) => [
     h("header", {}, h("h3", {}, "Retained message"), deletion(scope, "Delete", message.topic)),
-    facts({ Published: time(message.published_on), QoS: message.qos, "Content type": message.content_type }),
+    facts({ Published: time(message.published_on), QoS: message.qos, ...propertiesOf(message) }),
     payload({ ...message, payload_bytes: message.bytes }),
   ]);
 }
@@ -132,5 +133,6 @@ export function details(scope, tree, entry, signal) {
       may("user") && h("a", { class: "button", href: href("trace", { topic: filter }) }, "Trace"),
       isBranch && deletion(scope, "Delete retained", filter),
     ),
+    recentMessages(scope, filter, signal),
   ];
 }

@@ -25,6 +25,7 @@ mod ports;
 mod refused;
 pub(crate) mod rest;
 mod rights;
+pub(crate) mod search;
 pub mod serve;
 mod service;
 mod sign_ins;

@@ -69,6 +69,31 @@ impl<'a> Page<'a> {
         Ok(self.of_sorted(all.into_iter().filter(|it| *name(it) > *after), total, |it| Position::named(name(it), 0)))
     }
 
+    /// This page of a long list whose rows may come in any order. It looks at all rows, but keeps only a few.
+    pub(crate) fn of_unsorted<R>(
+        self,
+        all: impl Iterator<Item = (Position, R)>,
+        reverse: bool,
+    ) -> Result<Listed<R>, ApiError> {
+        let after = self.start()?;
+        let compare = |a: &Position, b: &Position| if reverse { b.cmp(a) } else { a.cmp(b) };
+        let needed = self.skip.saturating_add(self.length()).saturating_add(1);
+        let mut first = Vec::new();
+        let mut total = 0;
+        for row in all {
+            total += 1;
+            if after.as_ref().is_none_or(|after| compare(after, &row.0).is_lt()) {
+                first.push(row);
+            }
+            if first.len() / 2 > needed {
+                first.select_nth_unstable_by(needed, |a, b| compare(&a.0, &b.0));
+                first.truncate(needed);
+            }
+        }
+        first.sort_unstable_by(|a, b| compare(&a.0, &b.0));
+        Ok(self.of_sorted(first.into_iter(), total, |row| row.0.clone()).map(|row| row.1))
+    }
+
     /// This page of a list of `total` rows. `following` are those behind [`Page::start`], in their order.
     pub(crate) fn of_sorted<R>(
         self,

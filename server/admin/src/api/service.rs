@@ -20,6 +20,7 @@ use super::audit::Refusals;
 use super::authenticate::WRONG_TOKENS;
 use super::health::Seen;
 use super::refused::Refused;
+use super::search::Searches;
 use super::sign_ins::SignIns;
 use super::uses::Uses;
 use super::{ApiError, ApiErrorKind, ApiResult, Catalog, ClusterView, Everywhere};
@@ -84,6 +85,7 @@ pub(super) struct Shared {
     pub refused: Refused,
     pub refusals: Refusals,
     pub uses: Uses,
+    pub searches: Searches,
 }
 
 impl Service {
@@ -96,6 +98,7 @@ impl Service {
             refused: Refused::default(),
             refusals: Refusals::default(),
             uses: Uses::default(),
+            searches: Searches::default(),
             metadata,
             tools,
             catalog,

@@ -7,7 +7,7 @@ use super::*;
 
 impl World {
     pub(super) async fn audit(&self, token: &str, after: u64, limit: u32) -> Result<admin::ReadAuditReply, Status> {
-        let read = admin::ReadAuditRequest { after, limit, before: None };
+        let read = admin::ReadAuditRequest { after, limit, ..<_>::default() };
         AuditClient::new(self.channel.clone()).read(ask_as(token, read)).await.map(tonic::Response::into_inner)
     }
 }

@@ -25,6 +25,7 @@ pub(super) fn answer(asked: &ClientsAsked) -> ClientsFound {
                 node: NodeId(1),
                 from: FROM,
                 credential: "JTI".into(),
+                user: String::new(),
                 began: UnixMillis(n),
                 ended: UnixMillis(n + 1),
                 reason: None,
@@ -44,7 +45,10 @@ pub(super) fn answer(asked: &ClientsAsked) -> ClientsFound {
             found.steps.push(step(&client, wanted.filter.as_deref().unwrap_or("any")));
         }
         ClientsAsked::Receivers { topic, .. } => found.steps.push(step("dev-7", topic)),
-        ClientsAsked::Describe(_) | ClientsAsked::Traffic(_) | ClientsAsked::Partitions(_) => {}
+        ClientsAsked::LookUp(_)
+        | ClientsAsked::Describe(_)
+        | ClientsAsked::Traffic(_)
+        | ClientsAsked::Partitions(_) => {}
     }
     found
 }
@@ -65,6 +69,10 @@ fn seen(broker: BrokerId) -> SeenClient {
         credential: "JTI".into(),
         session_expiry: 0,
         queued: 3,
+        queued_bytes: 30,
+        user: "ann".into(),
+        owner: None,
+        permissions: None,
         unacknowledged: 0,
         subscribed: 1,
         subscriptions: vec![("a/#".into(), 0b101)],

@@ -21,7 +21,7 @@ impl World {
 
     async fn stored(&self, client: &str, after: &str, most: u32) -> admin::ListCredentialsReply {
         let (namespace, broker, client_id, after) = ("demo".into(), "hello".into(), client.into(), after.into());
-        let list = admin::ListCredentialsRequest { namespace, broker, client_id, after, most };
+        let list = admin::ListCredentialsRequest { namespace, broker, client_id, after, most, ..<_>::default() };
         self.brokers().list_credentials(self.ask(list)).await.unwrap().into_inner()
     }
 

@@ -134,6 +134,8 @@ fn one_of_each() -> Vec<Case> {
         Viewer "" hooks::actions::status, a::HookStatusRequest { namespace, broker };
         Viewer "" tokens::actions::describe_own, a::DescribeOwnTokenRequest {};
         Viewer "" traffic::actions::history, a::HistoryRequest {};
+        Viewer "" traffic::actions::resources, a::ResourcesRequest {};
+        Viewer "" traffic::actions::tap, a::TapRequest { namespace, broker };
         Viewer "" traffic::actions::counters, a::CountersRequest {};
         Viewer "" resources::usage::actions::current, a::CurrentUsageRequest {};
         Viewer "" resources::usage::actions::days, a::UsageDaysRequest {};

@@ -11,16 +11,32 @@ use rookery_shard::worker_api::{ANONYMOUS, Owner};
 use super::admits::{ClientIds, Verified};
 use super::jwt::sha256;
 
+const OWN_REALM: &str = "own/";
+const LOGIN_REALM: &str = "login/";
+
 /// The owner of the sessions that a client with this name makes. Names from an external login are kept apart from those that
 /// administrators choose.
 pub fn owner(principal: &Principal, name: &str) -> Owner {
-    let realm: &[u8] = match principal {
-        Principal::Anonymous(_) => return ANONYMOUS,
-        Principal::Login { .. } => b"login/",
-        _ => b"own/",
-    };
+    match principal {
+        Principal::Anonymous(_) => ANONYMOUS,
+        Principal::Login { .. } => fingerprint(LOGIN_REALM, name),
+        _ => owner_of_user(name),
+    }
+}
+
+/// The owner of the sessions of a broker's user.
+pub fn owner_of_user(name: &str) -> Owner {
+    fingerprint(OWN_REALM, name)
+}
+
+/// The owners that a name can stand for, however its client has authenticated.
+pub fn owners_named(name: &str) -> [Owner; 2] {
+    [OWN_REALM, LOGIN_REALM].map(|realm| fingerprint(realm, name))
+}
+
+fn fingerprint(realm: &str, name: &str) -> Owner {
     Owner::MIN
-        | sha256(&[realm, name.as_bytes()].concat()).iter().take(8).fold(0, |all, byte| all << 8 | u64::from(*byte))
+        | sha256([realm, name].concat().as_bytes()).iter().take(8).fold(0, |all, byte| all << 8 | u64::from(*byte))
 }
 
 /// The topics of the user whose name is in `values`.

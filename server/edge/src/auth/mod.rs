@@ -38,7 +38,7 @@ pub use hashes::{
 };
 pub use headers::{Headers, seal_headers, unseal_headers};
 pub use hubs::{access_key, new_access_key, outdated_access_keys, reseal_access_key, still_in_hub};
-pub use identities::{anonymous, owner, user, user_acl};
+pub use identities::{anonymous, owner, owner_of_user, owners_named, user, user_acl};
 pub use ingest_keys::{
     IngestKey, bucket_purpose, hash_of_key, is_ingest_bearer, is_ingest_key, key_still_valid, name_of_key,
     new_ingest_key, reseal_bucket,

@@ -38,6 +38,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::cells::Cells;
+use super::resources::Gauges;
 use crate::client_tls::ClientCertificates;
 use crate::features::Features;
 use crate::lifecycle::backup::Backups;
@@ -73,6 +74,7 @@ pub struct Admin {
     pub(super) folder: Arc<Folder>,
     /// Knows which nodes and shards this one does not reach.
     pub(super) links: Arc<Links>,
+    pub(super) gauges: Gauges,
     /// `None` until the node has an incarnation.
     pub members: RwLock<Option<Members>>,
     pub distances: SharedDistances,

@@ -28,9 +28,9 @@ use rookery_storage::messages::Amount;
 
 use super::admin::Admin;
 use super::cells::Cells;
-use super::clients;
 use super::send_back::send_back;
 use super::services::NodeServices;
+use super::{clients, diagnostics, resources};
 use crate::lifecycle::backup;
 
 /// Pause between two checks whether this node serves its home.
@@ -63,6 +63,10 @@ pub fn handlers(admin: &Arc<Admin>) -> Handlers {
     table.add_numbered(cells, async |cells, cell, FindBacklog(backlog)| {
         cells.get(cell)?.feeds.get()?.backlog_head(&backlog).await
     });
+    table.add_numbered(cells, diagnostics::search);
+    table.add_numbered(cells, diagnostics::tap);
+    table.add_numbered(cells, diagnostics::find_skipped);
+    table.add_numbered(admin, resources::read);
     table.add_numbered(cells, read_backlog);
     table.add_numbered(cells, offline_sessions);
     table.add_numbered(cells, async |cells, _, CurrentUsage(brokers)| {

@@ -27,8 +27,10 @@ pub async fn watch(admin: Arc<Admin>, host: Arc<dyn Host>, disk: PacedDisk, is_s
     loop {
         let (began, disk_before) = (clock.now(), disk.busy_time());
         sleep(began.about(MEASURE_EVERY).lazily().since(began)).await;
+        let cpu_before = cpu_time;
         let threads_before = std::mem::replace(&mut threads, host.thread_times(&mut cpu_time));
         let elapsed = clock.now().since(began);
+        admin.gauges.set_cpu(cpu_time.saturating_sub(cpu_before), elapsed);
         let percent = |busy: Duration| (100.0 * busy.div_duration_f64(elapsed).min(1.0)) as u32;
         let load = Load {
             cpu_percent: percent(thread_times::busiest(&threads_before, &threads)),

@@ -37,6 +37,7 @@ use super::cells::Cells;
 use super::home_cell::Contact;
 use super::monitoring::NodeHealth;
 use super::peer_port::PeerPort;
+use super::resources::Gauges;
 use super::services::Parts;
 use super::usage::{self, UsageFile, UsageRecorder};
 use super::{Administration, Host, Node, answers, drain, follow, history, load, local, migrate, recovery, sys_totals};
@@ -246,6 +247,7 @@ impl Node {
             folder,
             certificates: certificates.clone(),
             links,
+            gauges: Gauges::new(config, stores.disk.clone()),
             members: RwLock::default(),
             distances: peers.distances(),
             backups: Backups {

@@ -7,10 +7,12 @@ use rookery_cluster::control::broker_from_wire;
 use rookery_proto::control as wire;
 use rookery_proto::control::clients_request::Asked;
 use rookery_shard::worker_api::{
-    ClientKey, ClientsAsked, ClientsFound, ClientsWanted, EndedConnection, Kicked, KickedSession, SeenClient,
+    ClientKey, ClientsAsked, ClientsFound, ClientsWanted, EndedConnection, Kicked, KickedSession, Owner, SeenClient,
     SeenConnection, SeenPartition, TraceWanted, TracedStep,
 };
 use tonic::Status;
+
+use crate::numbered::{decode, encode};
 
 fn name_to_wire((broker, client): &ClientKey) -> wire::ClientName {
     wire::ClientName { broker: Bytes::copy_from_slice(&broker.0.to_be_bytes()), client: client.to_string() }
@@ -29,6 +31,9 @@ pub(super) fn asked_to_wire(asked: &ClientsAsked) -> Asked {
             after: wanted.after.as_ref().map(name_to_wire),
             most: u32::try_from(wanted.most).unwrap_or(u32::MAX),
         }),
+        ClientsAsked::LookUp(keys) => {
+            Asked::LookUp(wire::ClientNames { names: keys.iter().map(name_to_wire).collect() })
+        }
         ClientsAsked::Describe(client) => Asked::Describe(name_to_wire(client)),
         ClientsAsked::Kick { client, session } => {
             Asked::Kick(wire::KickedClient { name: Some(name_to_wire(client)), session: *session })
@@ -58,6 +63,9 @@ pub(super) fn asked_from_wire(asked: Option<Asked>) -> Result<ClientsAsked, Stat
             after: list.after.map(|name| name_from_wire(Some(name))).transpose()?,
             most: list.most as usize,
         }),
+        Some(Asked::LookUp(all)) => {
+            ClientsAsked::LookUp(all.names.into_iter().map(Some).map(name_from_wire).collect::<Result<_, _>>()?)
+        }
         Some(Asked::Describe(name)) => ClientsAsked::Describe(name_from_wire(Some(name))?),
         Some(Asked::Kick(kick)) => ClientsAsked::Kick { client: name_from_wire(kick.name)?, session: kick.session },
         Some(Asked::Trace(wanted)) => ClientsAsked::Trace(TraceWanted {
@@ -142,6 +150,10 @@ fn client_to_wire(client: SeenClient) -> wire::ClientRecord {
         version: of(|connection| connection.version.clone()),
         keep_alive: connection.as_ref().map_or(0, |connection| connection.keep_alive.into()),
         since: client.since.0,
+        user: client.user,
+        owner: client.owner.map_or(0, Owner::get),
+        permissions: client.permissions.and_then(|it| encode(&it).ok()),
+        queued_bytes: client.queued_bytes,
         credential: client.credential,
         session_expiry: client.session_expiry,
         queued: client.queued,
@@ -172,6 +184,10 @@ fn client_from_wire(node: NodeId, client: wire::ClientRecord) -> Result<SeenClie
         epoch: Epoch(client.epoch),
         connection,
         since: UnixMillis(client.since),
+        user: client.user,
+        owner: Owner::new(client.owner),
+        permissions: client.permissions.as_deref().map(decode).transpose()?,
+        queued_bytes: client.queued_bytes,
         credential: client.credential,
         session_expiry: client.session_expiry,
         queued: client.queued,
@@ -185,6 +201,7 @@ fn ended_to_wire(ended: EndedConnection) -> wire::ConnectionRecord {
     wire::ConnectionRecord {
         from: ended.from.to_string(),
         credential: ended.credential,
+        user: ended.user,
         began: ended.began.0,
         ended: ended.ended.0,
         reason: ended.reason.map(u32::from),
@@ -197,6 +214,7 @@ fn ended_from_wire(node: NodeId, ended: wire::ConnectionRecord) -> Result<EndedC
         node,
         from: address(&ended.from)?,
         credential: ended.credential,
+        user: ended.user,
         began: UnixMillis(ended.began),
         ended: UnixMillis(ended.ended),
         reason: ended.reason.and_then(|code| u8::try_from(code).ok()),
@@ -225,6 +243,7 @@ mod tests {
         };
         for asked in [
             ClientsAsked::List(list),
+            ClientsAsked::LookUp(vec![client.clone()]),
             ClientsAsked::Describe(client.clone()),
             ClientsAsked::Kick { client: client.clone(), session: true },
             ClientsAsked::Trace(TraceWanted {
@@ -257,6 +276,10 @@ mod tests {
             credential: "jti".into(),
             session_expiry: 6,
             queued: 7,
+            queued_bytes: 70,
+            user: "ann".into(),
+            owner: Owner::new(3),
+            permissions: Some(rookery_base::topics::Acl::all().permissions(99)),
             unacknowledged: 8,
             subscribed: 9,
             subscriptions: vec![("a/#".into(), 1)],
@@ -265,6 +288,7 @@ mod tests {
             node: NodeId(3),
             from: connection.from,
             credential: "jti".into(),
+            user: "ann".into(),
             began: UnixMillis(1),
             ended: UnixMillis(2),
             reason: Some(0),

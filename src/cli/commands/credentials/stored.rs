@@ -29,13 +29,49 @@ pub struct Doomed {
     csv_in: Option<PathBuf>,
 }
 
-pub fn show(api: &Api, which: WhichBroker, client_id: Option<String>, paging: &Paging) -> Result<(), Failure> {
-    let (namespace, broker) = (which.namespace, which.name);
-    let client_id = client_id.unwrap_or_default();
-    let message = ListCredentialsRequest { namespace, broker, client_id, ..ListCredentialsRequest::default() };
-    let mut all = read_pages!(api, paging, BrokersClient.list_credentials(message).credentials)?;
-    all.sort_by(|a, b| (&a.client_id, &a.jti).cmp(&(&b.client_id, &b.jti)));
-    output::list(api.output, &["client_id", "jti", "type", "expires_on", "revoked"], &all);
+/// The filters and orders that need a search.
+#[derive(Clone, Debug, Default, PartialEq, Args)]
+pub struct Selection {
+    /// Only those whose client ID contains this in any letter case, or that have this ID.
+    #[arg(long, value_name = "TEXT")]
+    search: Option<String>,
+    /// Only those in this state.
+    #[arg(long, value_parser = ["valid", "expired", "revoked"])]
+    state: Option<String>,
+    /// What to sort by, in ascending order.
+    #[arg(long, value_parser = ["client_id", "issued", "expires"])]
+    sort: Option<String>,
+    /// Reverse the order.
+    #[arg(long)]
+    reverse: bool,
+}
+
+pub fn show(
+    api: &Api,
+    which: WhichBroker,
+    client_id: Option<String>,
+    selection: Selection,
+    paging: &Paging,
+) -> Result<(), Failure> {
+    let is_search = selection != Selection::default();
+    let message = ListCredentialsRequest {
+        namespace: which.namespace,
+        broker: which.name,
+        client_id: client_id.unwrap_or_default(),
+        search: selection.search.unwrap_or_default(),
+        state: selection.state.unwrap_or_default(),
+        sort: selection.sort.unwrap_or_default(),
+        reverse: selection.reverse,
+        ..ListCredentialsRequest::default()
+    };
+    let all = if is_search {
+        read_pages!(api, paging, BrokersClient.search_credentials(message).credentials)?
+    } else {
+        let mut all = read_pages!(api, paging, BrokersClient.list_credentials(message).credentials)?;
+        all.sort_by(|a, b| (&a.client_id, &a.jti).cmp(&(&b.client_id, &b.jti)));
+        all
+    };
+    output::list(api.output, &["client_id", "jti", "type", "expires_on", "revoked", "issued_on"], &all);
     Ok(())
 }
 

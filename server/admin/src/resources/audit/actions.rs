@@ -1,18 +1,27 @@
 //! Reads the audit log.
 
+mod filter;
+
 use std::sync::Arc;
 
 use rookery_metadata::{AuditRecord, Created, Ended, Scope};
 use rookery_proto::admin;
 
+use self::filter::Filter;
 use crate::api::{Access, ApiError, ApiResult, Call, Caller, rfc3339};
 
 /// Most records of the audit log in one answer: 1.5 MiB, if all their texts are as long as possible.
 pub const MAX_AUDIT_PART: usize = 1000;
 
 pub async fn read(call: Call, r: admin::ReadAuditRequest) -> ApiResult<admin::ReadAuditReply> {
-    let limit = if r.limit == 0 { MAX_AUDIT_PART } else { MAX_AUDIT_PART.min(r.limit as usize) };
+    let filter = Filter::parse(&r)?;
     let caller = call.read(Access::ADMIN).await?;
+    caller.scan(|| page(&caller, &r, filter)).await
+}
+
+fn page(caller: &Caller, r: &admin::ReadAuditRequest, mut filter: Filter) -> ApiResult<admin::ReadAuditReply> {
+    let mut is_shown = |record: &AuditRecord| may_read(caller, record) && filter.matches(record);
+    let limit = if r.limit == 0 { MAX_AUDIT_PART } else { MAX_AUDIT_PART.min(r.limit as usize) };
     let (after, newest) = (r.after, caller.state.newest_audit());
     if after > newest {
         return Err(ApiError::precondition(format!(
@@ -20,9 +29,8 @@ pub async fn read(call: Call, r: admin::ReadAuditRequest) -> ApiResult<admin::Re
         )));
     }
     if let Some(before) = r.before {
-        let wanted = |(number, record): &(u64, &Arc<AuditRecord>)| {
-            (before == 0 || *number < before) && may_read(&caller, record)
-        };
+        let wanted =
+            |(number, record): &(u64, &Arc<AuditRecord>)| (before == 0 || *number < before) && is_shown(record);
         let all = Vec::from_iter(caller.state.audit_after(after).filter(wanted));
         let records = Vec::from_iter(all.iter().rev().take(limit).map(|(number, record)| message(*number, record)));
         let next = records.last().filter(|_| all.len() > limit).map_or(0, |record| record.number);
@@ -35,7 +43,7 @@ pub async fn read(call: Call, r: admin::ReadAuditRequest) -> ApiResult<admin::Re
         }
         dropped += number - next - 1;
         next = number;
-        records.extend(may_read(&caller, record).then(|| message(number, record)));
+        records.extend(is_shown(record).then(|| message(number, record)));
     }
     Ok(admin::ReadAuditReply { records, next, dropped })
 }

@@ -2,7 +2,7 @@
 
 use rookery_proto::admin;
 
-use super::actions::{MAX_AUDIT_PART, read};
+use super::actions::{MAX_AUDIT_PART, read, read as search};
 use crate::api::Catalog;
 use crate::api::grpc::grpc;
 use crate::api::rest::fields::{Kind, MAX_NUMBER, query};
@@ -46,6 +46,7 @@ view!(admin::ReadAuditReply, |it| {
 pub fn register(catalog: &mut Catalog) {
     grpc!(catalog, admin::audit_server::{Audit, AuditServer} {
         read(ReadAuditRequest) -> ReadAuditReply;
+        search(ReadAuditRequest) -> ReadAuditReply;
     });
     routes! { catalog, admin:
         /// Returns records of the audit log, oldest first.
@@ -55,6 +56,12 @@ pub fn register(catalog: &mut Catalog) {
             after: query("after", Kind::Number { min: 0, max: MAX_NUMBER },
                 "Begin after the record with this number: `next` of the last response."),
             limit: query("limit", Kind::Number { min: 1, max: MAX_AUDIT_PART as u64 }, "Most records to return."),
+            search: query("search", Kind::Text,
+                "Only records whose author, address, action, subject, details or reason contains this, in any letter case."),
+            who: query("who", Kind::Text, "Only records with exactly this author."),
+            outcome: query("outcome", Kind::Word(&["done", "refused"]), "Only records with this outcome."),
+            since: query("since", Kind::Text, "Only records from this time on, RFC 3339."),
+            until: query("until", Kind::Text, "Only records before this time, RFC 3339."),
         });
     }
 }

@@ -16,7 +16,9 @@ use crate::api::rest::fields::{
 };
 use crate::api::rest::{BROKER_PATH, NAMESPACE_PATH, routes};
 use crate::api::view::{Id, Omitted, OrNull, Time, view};
-use crate::resources::credentials::actions::stored::{delete_credentials, list_credentials};
+use crate::resources::credentials::actions::stored::{
+    delete_credentials, list_credentials, list_credentials as search_credentials,
+};
 use crate::resources::credentials::actions::{issue, revoke, show_revocations, unrevoke};
 use crate::resources::hooks::api as hooks;
 use crate::resources::hooks::api::Hook;
@@ -155,6 +157,7 @@ pub fn register(catalog: &mut Catalog) {
         unrevoke(UnrevokeRequest) -> UnrevokeReply;
         show_revocations(ShowRevocationsRequest) -> ShowRevocationsReply { revocations };
         list_credentials(ListCredentialsRequest) -> ListCredentialsReply;
+        search_credentials(ListCredentialsRequest) -> ListCredentialsReply;
         delete_credentials(DeleteCredentialsRequest) -> DeleteCredentialsReply;
         public_keys(PublicKeysRequest) -> PublicKeysReply;
     });

@@ -1,8 +1,12 @@
 //! Actions on clients. All live nodes are asked, because each knows its own clients. A node that does not answer is
 //! named, and the answer has what the others know.
 
+mod list;
+mod skipped;
+mod user_names;
+
 use std::cmp::Reverse;
-use std::str::FromStr as _;
+use std::collections::BTreeSet;
 
 use rookery_base::ids::{BrokerId, NamespaceId, NodeId};
 use rookery_base::topics::{validate_filter, validate_topic};
@@ -10,10 +14,12 @@ use rookery_metadata::Scope;
 use rookery_proto::admin;
 use rookery_query::requests::Refusals;
 use rookery_shard::worker_api::{
-    CLIENTS_PER_PAGE, ClientKey, ClientsAsked, ClientsWanted, KickedSession, RefusalsWanted, SeenClient, SeenRefusal,
+    CLIENTS_PER_PAGE, ClientKey, ClientsAsked, ClientsFound, KickedSession, RefusalsWanted, SeenClient, SeenRefusal,
     TraceWanted, TracedStep, cut,
 };
 
+pub use self::list::list;
+use crate::api::filters::topics_message;
 use crate::api::parse::{BrokerRef, Target, non_empty};
 use crate::api::{Access, ApiError, ApiErrorKind, ApiResult, Call, Caller, broker_by_id, rfc3339};
 use crate::resources::backlogs::drops_of_session;
@@ -56,31 +62,10 @@ impl Owners {
     }
 }
 
-pub async fn list(call: Call, r: admin::ListClientsRequest) -> ApiResult<admin::ListClientsReply> {
-    let owners = Owners::parse(&r.namespace, &r.broker)?;
-    let (after, most) = part(&r.after, r.limit)?;
-    let caller = call.read(Access::VIEWER).await?;
-    let (state, brokers) = (&caller.state, owners.brokers(&caller)?);
-    // To the nodes, no broker means all brokers.
-    if brokers.as_ref().is_some_and(Vec::is_empty) {
-        return Ok(admin::ListClientsReply::default());
-    }
-    let nodes = match r.node.trim() {
-        "" => state.live_set().keys().copied().collect(),
-        name => vec![caller.node(name)?],
-    };
-    let wanted = ClientsWanted { brokers: brokers.unwrap_or_default(), prefix: r.prefix.into(), after, most };
-    let (found, silent) = caller.queries.clients(nodes, ClientsAsked::List(wanted)).await;
-    Ok(admin::ListClientsReply {
-        clients: found.clients.into_iter().filter_map(|seen| message(&caller, seen).ok()).collect(),
-        next: found.up_to.as_ref().map(position_text).unwrap_or_default(),
-        absent: caller.node_names(silent),
-    })
-}
-
 /// Nodes without a lease are asked too, because they refuse everybody.
 pub async fn refusals(call: Call, r: admin::ListRefusalsRequest) -> ApiResult<admin::ListRefusalsReply> {
-    let (owners, (_, most)) = (Owners::parse(&r.namespace, &r.broker)?, part("", r.limit)?);
+    let owners = Owners::parse(&r.namespace, &r.broker)?;
+    let most = page_length(r.limit)?;
     let caller = call.read(Access::VIEWER).await?;
     let wanted = RefusalsWanted { brokers: owners.brokers(&caller)?, client: cut(&r.client_id), most };
     let (answers, absent) = caller.ask_each(Refusals(wanted)).await;
@@ -117,7 +102,9 @@ pub async fn describe(call: Call, r: admin::DescribeClientRequest) -> ApiResult<
     let caller = call.read(Access::VIEWER).await?;
     let key: ClientKey = (caller.broker(&target)?.id, client.as_str().into());
     let described = caller.ask_nodes(ClientsAsked::Describe(key.clone()));
-    let ((found, absent), drops) = tokio::join!(described, drops_of_session(&caller, key.0, key.1.clone()));
+    let ((mut found, absent), drops) = tokio::join!(described, drops_of_session(&caller, key.0, key.1.clone()));
+    let recent_users = Vec::from_iter(found.ended.iter().map(|ended| ended.user.as_str()));
+    user_names::fill_in(&caller, &mut found.clients, &recent_users).await;
     let mut shown = match found.clients.into_iter().next() {
         Some(seen) => message(&caller, seen)?,
         None if found.ended.is_empty() => return Err(unknown(&client, &target, &absent)),
@@ -127,6 +114,7 @@ pub async fn describe(call: Call, r: admin::DescribeClientRequest) -> ApiResult<
         node: caller.node_name(ended.node),
         address: ended.from.to_string(),
         credential: ended.credential,
+        user: ended.user,
         connected_on: rfc3339(ended.began),
         ended_on: Some(rfc3339(ended.ended)),
         reason_code: ended.reason.map(u32::from),
@@ -175,7 +163,8 @@ pub async fn trace(call: Call, r: admin::TraceRequest) -> ApiResult<admin::Trace
         validate_topic(&topic).map_err(|error| ApiError::invalid(format!("publish {topic:?}: {error}")))?;
         let caller = call.read(Access::VIEWER).await?;
         let asked = ClientsAsked::Receivers { broker: caller.broker(&target)?.id, topic: topic.into() };
-        return Ok(steps(&caller, 0, asked).await);
+        let (found, absent) = caller.ask_nodes(asked).await;
+        return Ok(steps(&caller, 0, found, absent));
     }
     if let Some(filter) = &filter {
         validate_filter(filter).map_err(|error| ApiError::invalid(format!("topic {filter:?}: {error}")))?;
@@ -184,11 +173,19 @@ pub async fn trace(call: Call, r: admin::TraceRequest) -> ApiResult<admin::Trace
     // Never 0, which asks for a new one.
     let trace = if r.trace == 0 { caller.rng.u64() | 1 } else { r.trace };
     let (broker, client, filter) = (caller.broker(&target)?.id, client.map(Into::into), filter.map(Into::into));
-    Ok(steps(&caller, trace, ClientsAsked::Trace(TraceWanted { trace, broker, client, filter })).await)
+    let wanted = TraceWanted { trace, broker, client, filter };
+    let (mut found, mut silent) =
+        caller.queries.clients(caller.live_nodes(), ClientsAsked::Trace(wanted.clone())).await;
+    skipped::add_steps(&caller, wanted, &mut found, &mut silent).await;
+    Ok(steps(&caller, trace, found, caller.node_names(silent)))
 }
 
-async fn steps(caller: &Caller, trace: u64, asked: ClientsAsked) -> admin::TraceReply {
-    let (found, absent) = caller.ask_nodes(asked).await;
+/// The nodes for the next query of an action. Asking a silent one again would repeat the wait for its deadline.
+fn responsive(caller: &Caller, silent: &BTreeSet<NodeId>) -> Vec<NodeId> {
+    caller.live_nodes().into_iter().filter(|node| !silent.contains(node)).collect()
+}
+
+fn steps(caller: &Caller, trace: u64, found: ClientsFound, absent: Vec<String>) -> admin::TraceReply {
     let step = |TracedStep { at, node, message, client, topic, step, detail, .. }| {
         let (at, node) = (rfc3339(at), caller.node_name(node));
         admin::MessageStep { at, node, message, client_id: client, topic, step, detail }
@@ -196,26 +193,13 @@ async fn steps(caller: &Caller, trace: u64, asked: ClientsAsked) -> admin::Trace
     admin::TraceReply { trace, steps: found.steps.into_iter().map(step).collect(), missed: found.missed, absent }
 }
 
-/// Where a part of the list begins, and its length.
-fn part(after: &str, limit: u32) -> ApiResult<(Option<ClientKey>, usize)> {
+/// The length of a page.
+fn page_length(limit: u32) -> ApiResult<usize> {
     let most = if limit == 0 { USUAL } else { limit } as usize;
     if most > CLIENTS_PER_PAGE {
         return Err(ApiError::invalid(format!("limit must be at most {CLIENTS_PER_PAGE}")));
     }
-    match position(after) {
-        None if !after.is_empty() => Err(ApiError::invalid("after must be the `next` of a response")),
-        after => Ok((after, most)),
-    }
-}
-
-/// The text of a position in a list: the broker's ID, then the client ID.
-fn position_text((broker, client): &ClientKey) -> String {
-    format!("{broker}{client}")
-}
-
-fn position(text: &str) -> Option<ClientKey> {
-    let (broker, client) = text.split_at_checked(32)?;
-    Some((BrokerId::from_str(broker).ok()?, client.into()))
+    Ok(most)
 }
 
 fn client_id(text: String) -> ApiResult<String> {
@@ -248,8 +232,15 @@ fn message(caller: &Caller, seen: SeenClient) -> ApiResult<admin::Client> {
         node: caller.node_name(seen.node),
         since: if seen.since.0 == 0 { String::new() } else { rfc3339(seen.since) },
         credential: seen.credential,
+        user: seen.user,
+        permissions: seen.permissions.map(|it| admin::Permissions {
+            acls: it.acls.iter().map(topics_message).collect(),
+            bounds: it.bounds.iter().map(topics_message).collect(),
+            truncated: it.truncated,
+        }),
         session_expiry: seen.session_expiry,
         queued: seen.queued,
+        queued_bytes: seen.queued_bytes,
         unacknowledged: seen.unacknowledged,
         subscription_count: seen.subscribed,
         subscriptions: subscriptions.map(|(filter, qos)| admin::ClientSubscription { filter, qos }).collect(),
@@ -258,24 +249,9 @@ fn message(caller: &Caller, seen: SeenClient) -> ApiResult<admin::Client> {
     if let Some(connection) = seen.connection {
         (shown.address, shown.keep_alive) = (connection.from.to_string(), connection.keep_alive.into());
         (shown.transport, shown.protocol) = (connection.transport, connection.version);
-        let [node, address, credential, connected_on] =
-            [&shown.node, &shown.address, &shown.credential, &shown.since].map(String::clone);
-        shown.connects.push(admin::ClientConnect { node, address, credential, connected_on, ..<_>::default() });
+        let [node, address, credential, user, connected_on] =
+            [&shown.node, &shown.address, &shown.credential, &shown.user, &shown.since].map(String::clone);
+        shown.connects.push(admin::ClientConnect { node, address, credential, user, connected_on, ..<_>::default() });
     }
     Ok(shown)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_list_goes_on_where_it_ended() {
-        let last = (BrokerId(7), "dév\n".into());
-        assert_eq!(part(&position_text(&last), 0), Ok((Some(last), 100)));
-        for bad in ["dev-7", "0000000000000000000000000000000é", &"x".repeat(40)] {
-            assert!(part(bad, 0).is_err(), "{bad}");
-        }
-        assert!(part("", 1000).is_ok() && part("", 1001).is_err());
-    }
 }

@@ -2,10 +2,11 @@
 
 use rookery_proto::admin;
 
-use super::actions::{describe, kick, list, refusals, trace};
+use super::actions::{describe, kick, list, list as search, refusals, trace};
 use crate::api::grpc::grpc;
 use crate::api::rest::fields::{BROKER, Field, Kind, NAMESPACE, path, query};
 use crate::api::rest::{ACCOUNT_PATH, BROKER_PATH, ROOT, routes};
+use crate::api::search::REVERSE;
 use crate::api::view::{OrNull, Time, view};
 use crate::api::{ApiError, ApiResult, Catalog};
 
@@ -13,6 +14,8 @@ view!(admin::Client as "Client", |it| {
     client_id,
     broker,
     namespace,
+    /// The name that it has authenticated with. Null: it has none, or the name is not known while it is offline.
+    user: OrNull,
     /// `connected`, `away` or `gone`.
     state,
     /// The name of its node.
@@ -32,9 +35,22 @@ view!(admin::Client as "Client", |it| {
     session_expiry,
     /// How many messages are queued for it.
     queued,
+    /// The size of its queue.
+    queued_bytes,
     /// How many messages it has yet to acknowledge.
     unacknowledged,
     subscription_count,
+    /// Null unless it is connected.
+    permissions,
+});
+
+view!(admin::Permissions as "Permissions", |it| {
+    /// The first one that allows or denies a topic decides.
+    acls,
+    /// Each of these must allow the topic too. They come with client certificates.
+    bounds,
+    /// Whether filters are left out. A list has 512 bytes of them, and the description of a client 256 KiB.
+    truncated,
 });
 
 /// A client with what lists leave out.
@@ -60,6 +76,7 @@ view!(admin::ClientConnect as "ClientConnect", |it| {
     address,
     /// The ID of the credential.
     credential,
+    user: OrNull,
     connected_on: Time,
     /// Null: the connection is open.
     ended_on,
@@ -131,6 +148,16 @@ view!(admin::TraceReply, |it| {
 const CLIENT: Field = path("client", Kind::Any, "A client ID.");
 const PREFIX: Field = query("prefix", Kind::Text, "Only clients whose IDs begin with this.");
 const NODE: Field = query("node", Kind::Text, "Only clients at this node: its name or number.");
+const SEARCH: Field =
+    query("search", Kind::Text, "Only clients whose ID or user name contains this, in any letter case.");
+const USER: Field = query("user", Kind::Text, "Only the clients of the user with exactly this name.");
+const STATE: Field = query("state", Kind::Word(&["connected", "away"]), "Only clients in this state.");
+const ADDRESS: Field = query("address", Kind::Text, "Only connections from this IP address.");
+const SORT: Field = query(
+    "sort",
+    Kind::Word(&["client_id", "since", "queued", "queued_bytes", "subscriptions"]),
+    "What to sort by. Client IDs ascend, and the other values descend.",
+);
 const LIMIT: Field = query("limit", Kind::Number { min: 1, max: 1000 }, "How many to return; 100 if it is not given.");
 const REFUSED: Field = query("client_id", Kind::Text, "Only the refusals of this client.");
 const AFTER: Field = query("after", Kind::Text, "`next` of the previous part.");
@@ -146,6 +173,7 @@ fn trace_number(text: String) -> ApiResult<u64> {
 pub fn register(catalog: &mut Catalog) {
     grpc!(catalog, admin::clients_server::{Clients, ClientsServer} {
         list(ListClientsRequest) -> ListClientsReply;
+        search(ListClientsRequest) -> ListClientsReply;
         describe(DescribeClientRequest) -> Client;
         kick(KickClientRequest) -> KickClientReply;
         trace(TraceRequest) -> TraceReply;
@@ -153,11 +181,14 @@ pub fn register(catalog: &mut Catalog) {
     });
     routes! { catalog, admin:
         /// Lists the clients of all brokers that are connected, or whose sessions wait for them.
-        GET ACCOUNT_PATH "/clients", listAllClients:
-        list(ListClientsRequest { prefix: PREFIX, node: NODE, limit: LIMIT, after: AFTER });
+        GET ACCOUNT_PATH "/clients", listAllClients: list(ListClientsRequest {
+            prefix: PREFIX, node: NODE, limit: LIMIT, after: AFTER,
+            search: SEARCH, user: USER, state: STATE, address: ADDRESS, sort: SORT, reverse: REVERSE,
+        });
         /// Lists the clients of a broker that are connected, or whose sessions wait for them.
         GET BROKER_PATH "/clients", listClients: list(ListClientsRequest {
             namespace: NAMESPACE, broker: BROKER, prefix: PREFIX, node: NODE, limit: LIMIT, after: AFTER,
+            search: SEARCH, user: USER, state: STATE, address: ADDRESS, sort: SORT, reverse: REVERSE,
         });
         /// Describes a client with its subscriptions and its last connections.
         GET BROKER_PATH "/clients/{client}", describeClient:

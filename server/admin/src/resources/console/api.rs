@@ -59,7 +59,8 @@ fn answer(request: &Routed) -> Option<Response> {
         }
         (&Method::GET, Some("nodes")) => Some(readable(envelope::result(json!(Directory::of(&request.service))))),
         (&Method::GET | &Method::HEAD, Some(name)) => file(request, name),
-        (&Method::GET, None) if is_browser => Some(Redirect::temporary("/console/").into_response()),
+        // Relative, because a proxy may have removed a prefix from the path.
+        (&Method::GET, None) if is_browser => Some(Redirect::temporary("console/").into_response()),
         _ => None,
     }
 }

@@ -8,6 +8,7 @@ use super::actions::stored::{MAX_STORED_PER_PAGE, delete_credentials, list_crede
 use super::actions::{issue, jtis, revoke, show_revocations, unrevoke};
 use crate::api::rest::fields::{BROKER, Field, Kind, NAMESPACE, query, required};
 use crate::api::rest::{BROKER_PATH, routes};
+use crate::api::search::REVERSE;
 use crate::api::view::{Json, OrNull, Time, View, view};
 use crate::api::{ApiResult, Catalog};
 
@@ -55,6 +56,7 @@ view!(admin::StoredCredential as "StoredCredential", |it| {
     jti,
     /// `PASSWORD`.
     r#type,
+    issued_on: Time,
     /// Null: it does not expire.
     expires_on,
     /// 30 days after it was revoked, it is deleted.
@@ -121,6 +123,10 @@ pub fn register(catalog: &mut Catalog) {
         GET BROKER_PATH "/credentials/stored", listCredentials: list_credentials(ListCredentialsRequest {
             namespace: NAMESPACE, broker: BROKER,
             client_id: query("clientid", Kind::Text, "Only the credentials of this client."),
+            search: query("search", Kind::Text, "Only credentials whose client ID contains this in any letter case, or that have this ID."),
+            state: query("state", Kind::Word(&["valid", "expired", "revoked"]), "Only credentials in this state."),
+            sort: query("sort", Kind::Word(&["client_id", "issued", "expires"]), "What to sort by, in ascending order."),
+            reverse: REVERSE,
             after: query("after", Kind::Text, "The `next` of the previous response, for the following part of the list."),
             most: query("per_page", Kind::Number { min: 1, max: MAX_STORED_PER_PAGE as u64 }, "How long a part is."),
         });

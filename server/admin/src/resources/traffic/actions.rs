@@ -1,13 +1,17 @@
 //! Asks all live nodes what flows through their workers.
 
+mod tap;
+
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use rookery_proto::admin;
+use rookery_query::diagnostics::ReadResources;
 use rookery_query::requests::History;
 use rookery_shard::worker_api::{ClientsAsked, Counters, Flow, SAMPLERS_OF_BROKER, SampleWanted, Totals, TrafficAsked};
 
+pub use self::tap::tap;
 use super::history::INTERVAL_S;
 use crate::api::filters::check_plain;
 use crate::api::parse::{BrokerRef, non_empty};
@@ -81,6 +85,22 @@ pub async fn history(call: Call, _: admin::HistoryRequest) -> ApiResult<admin::H
         }
     });
     Ok(admin::HistoryReply { interval_s: INTERVAL_S, nodes: nodes.collect(), absent })
+}
+
+pub async fn resources(call: Call, _: admin::ResourcesRequest) -> ApiResult<admin::ResourcesReply> {
+    let caller = call.read(Access::VIEWER.of_cluster().local()).await?;
+    let (answers, absent) = caller.ask_each(ReadResources).await;
+    let nodes = answers.into_iter().map(|(node, it)| admin::NodeResources {
+        node: caller.node_name(node),
+        cpu_percent: it.cpu_percent,
+        cores: it.cores,
+        memory_bytes: it.memory_bytes,
+        memory_limit_bytes: it.memory_limit_bytes,
+        disk_free_bytes: it.disk.map(|(free, _)| free),
+        disk_bytes: it.disk.map(|(_, size)| size),
+        connections: it.connections,
+    });
+    Ok(admin::ResourcesReply { nodes: nodes.collect(), absent })
 }
 
 fn busiest_first(caller: &Caller, flows: BTreeMap<String, Flow>) -> Vec<admin::Flow> {

@@ -2,12 +2,12 @@
 
 use rookery_proto::admin;
 
-use super::actions::{counters, history, sample};
+use super::actions::{counters, history, resources, sample, tap};
 use crate::api::Catalog;
 use crate::api::grpc::grpc;
 use crate::api::rest::fields::{BROKER, Kind, NAMESPACE, query};
 use crate::api::rest::{ACCOUNT_PATH, BROKER_PATH, ROOT, routes};
-use crate::api::view::{if_binary, if_text, view};
+use crate::api::view::{OrNull, Time, if_binary, if_text, view};
 
 view!(admin::BrokerCounters as "BrokerCounters", |it| {
     node, namespace, broker, connections,
@@ -66,15 +66,65 @@ view!(admin::HistoryReply, |it| {
     absent,
 });
 
+view!(admin::TappedMessage as "TappedMessage", |it| extends it.message.clone().unwrap_or_default(), {
+    /// The size of the whole payload, of which the message has the first 4 KiB.
+    bytes,
+    published_on: Time,
+    /// The publisher. Null: the broker itself.
+    client_id: OrNull,
+    /// The publisher's user, if it has one and is connected.
+    user: OrNull,
+});
+
+view!(admin::TapReply, |it| {
+    /// For the next call.
+    tap,
+    /// At most 100, the oldest first.
+    messages,
+    /// How many further messages there were.
+    missed,
+    /// The names of nodes that did not answer. What they know is missing.
+    absent,
+});
+
+view!(admin::NodeResources as "NodeResources", |it| {
+    node,
+    /// During the last seconds; 100 is one core.
+    cpu_percent,
+    cores,
+    /// Resident memory, without cached files.
+    memory_bytes,
+    memory_limit_bytes,
+    /// Of the file system of the data directory.
+    disk_free_bytes,
+    disk_bytes, connections,
+});
+
+view!(admin::ResourcesReply, |it| {
+    nodes,
+    /// The names of nodes that did not answer.
+    absent,
+});
+
 pub fn register(catalog: &mut Catalog) {
     grpc!(catalog, admin::traffic_server::{Traffic, TrafficServer} {
         counters(CountersRequest) -> CountersReply;
         sample(SampleRequest) -> SampleReply;
         history(HistoryRequest) -> HistoryReply;
+        tap(TapRequest) -> TapReply;
+        resources(ResourcesRequest) -> ResourcesReply;
     });
     routes! { catalog, admin:
         /// Returns the totals of each node for the last hour. Needs no majority.
         GET ROOT "/cluster/history", readHistory: history(HistoryRequest {});
+        /// Returns the CPU, memory, disk and connections of each node. Needs no majority.
+        GET ROOT "/cluster/resources", listResources: resources(ResourcesRequest {});
+        /// Returns the messages since the previous call, with their publishers. A viewer gets no payloads and no properties.
+        GET BROKER_PATH "/tap", tapMessages: tap(TapRequest {
+            namespace: NAMESPACE, broker: BROKER,
+            filter: query("filter", Kind::Text, "Only topics that match this filter."),
+            tap: query("tap", Kind::Text, "`tap` of the previous response. Without it, a tap starts. It stops 15 seconds after the last call."),
+        });
         /// Returns the counters of all brokers, by node.
         GET ACCOUNT_PATH "/counters", listAllCounters: counters(CountersRequest {});
         /// Returns the counters of a broker, by node.

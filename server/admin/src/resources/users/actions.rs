@@ -10,6 +10,7 @@ use rookery_proto::admin;
 
 use crate::api::filters::{topic_rules, topics_change, topics_message};
 use crate::api::parse::BrokerRef;
+use crate::api::search::substring;
 use crate::api::{Access, ApiError, ApiResult, Call, Caller, Listed, Writer};
 
 /// Most users in one request or answer.
@@ -69,6 +70,17 @@ pub async fn list(call: Call, r: admin::ListUsersRequest) -> ApiResult<Listed<ad
     let caller = call.read(Access::VIEWER).await?;
     let most = if (1..USERS_PER_CALL as u32).contains(&r.most) { r.most } else { USERS_PER_CALL as u32 };
     let (state, broker, page) = (&caller.state, caller.broker(&of)?.id, caller.page(&r.after, most));
+    if !r.search.is_empty() || !r.algorithm.is_empty() || r.reverse {
+        let mut text = substring(&r.search)?;
+        let has_algorithm = |user: &User| {
+            r.algorithm.is_empty() || r.algorithm == user.hash.as_deref().map_or("none", algorithm_of_hash)
+        };
+        let search = || {
+            let matches = state.users_after(broker, "").filter(|(name, user)| text.is_in(name) && has_algorithm(user));
+            page.of_unsorted(matches.map(|it| (Position { name: it.0.clone(), ..Position::default() }, it)), r.reverse)
+        };
+        return Ok(caller.scan(search).await?.map(|(name, user)| message(name, user)));
+    }
     let after = page.start()?.unwrap_or_default().name;
     let found =
         page.of_sorted(state.users_after(broker, &after), state.user_count(broker), |it| Position::named(it.0, 0));

@@ -3,10 +3,11 @@
 use rookery_proto::admin;
 use serde_json::Value;
 
-use super::actions::{create, delete, describe, import, list, update};
+use super::actions::{create, delete, describe, import, list, list as search, update};
 use crate::api::grpc::grpc;
-use crate::api::rest::fields::{BROKER, Field, Kind, NAMESPACE, body, path, required};
+use crate::api::rest::fields::{BROKER, Field, Kind, NAMESPACE, body, path, query, required};
 use crate::api::rest::{BROKER_PATH, routes};
+use crate::api::search::REVERSE;
 use crate::api::view::{OrNull, view};
 use crate::api::{ApiResult, Catalog};
 use crate::resources::access::api::{TOPICS, topics};
@@ -41,13 +42,18 @@ pub fn register(catalog: &mut Catalog) {
         create(CreateUserRequest) -> User;
         import(ImportUsersRequest) -> ImportUsersResponse {};
         list(ListUsersRequest) -> ListUsersResponse { users };
+        search(ListUsersRequest) -> ListUsersResponse { users };
         describe(UserRequest) -> User;
         update(UpdateUserRequest) -> User;
         delete(UserRequest) -> DeleteUserResponse {};
     });
     routes! { catalog, admin:
         /// Lists the users of a broker by name.
-        GET BROKER_PATH "/users", listUsers: list(ListUsersRequest { namespace: NAMESPACE, broker: BROKER });
+        GET BROKER_PATH "/users", listUsers: list(ListUsersRequest {
+            namespace: NAMESPACE, broker: BROKER, reverse: REVERSE,
+            search: query("search", Kind::Text, "Only users whose names contain this, in any letter case."),
+            algorithm: query("algorithm", Kind::Text, "Only users with this hash algorithm. `none`: those without a password."),
+        });
         /// Adds a user. Without password and hash, it can log in only with a certificate.
         POST BROKER_PATH "/users", createUser: create(CreateUserRequest {
             namespace: NAMESPACE, broker: BROKER,

@@ -9,27 +9,32 @@ use rookery_proto::admin;
 use crate::api::health::{Seen, shards_named};
 
 impl Seen<'_> {
-    /// Broken links, shards whose leader does not answer, disks that hang, and nodes that are starting or stopping.
-    pub(super) fn unreached(&self) -> Vec<String> {
-        let links = self.reported(|report| report.links.clone()).into_iter().filter_map(|(link, from)| {
+    /// Why nodes cannot connect to those nodes for which `is_target` holds.
+    pub(super) fn failed_connections(&self, is_target: impl Fn(NodeId) -> bool) -> Vec<String> {
+        let links = self.reported(|report| report.links.clone()).into_iter().filter(|(link, _)| is_target(link.to));
+        Vec::from_iter(links.filter_map(|(link, from)| {
             let Fault::Tcp(why) = &link.fault else { return None };
             Some(format!("{} by TCP: {why}", self.cannot_reach(&from, &link)))
-        });
+        }))
+    }
+
+    /// The shards whose leaders do not answer.
+    pub(super) fn unserved_shards(&self) -> impl Iterator<Item = String> {
         let some = |report: &Report| Some(report.unserved.clone()).filter(|shards| !shards.is_empty());
-        let shards = self.reported(some).into_iter().map(|(shards, from)| {
+        self.reported(some).into_iter().map(|(shards, from)| {
             let (nodes, shards) = (self.nodes(&from), shards_named(&shards));
             format!("{nodes} cannot serve the client IDs of {shards}: no leader responds")
-        });
+        })
+    }
+
+    pub(super) fn hanging_disks(&self) -> impl Iterator<Item = String> {
         let disks = self.reports.iter().filter(|(_, report)| report.as_ref().is_some_and(|it| it.disk_hangs));
-        let disks = disks.map(|(node, _)| {
+        disks.map(|(node, _)| {
             format!(
                 "the disk of {} hangs, so its replicas store nothing: repair it, or remove the node",
                 self.nodes(&[*node])
             )
-        });
-        let closed = self.reported(|report| report.ports_closed.then_some(())).into_values();
-        let closed = closed.map(|nodes| format!("the ports for clients are not open at {}", self.nodes(&nodes)));
-        links.chain(shards).chain(disks).chain(closed).collect()
+        })
     }
 
     /// The links that work only in part.
@@ -38,6 +43,8 @@ impl Seen<'_> {
             let cannot_reach = self.cannot_reach(&from, &link);
             match link.fault {
                 Fault::Tcp(_) => None,
+                // A silent node is a problem already.
+                _ if self.reports.get(&link.to) == Some(&None) => None,
                 Fault::Relayed(relay) => {
                     Some(format!("{cannot_reach} by TCP; connections go through {}", self.nodes(&[relay])))
                 }

@@ -11,18 +11,26 @@ use crate::api::health::{Seen, listed, numbered};
 use crate::api::migrate;
 
 impl Seen<'_> {
-    /// The further losses after which all brokers without a home are still served, such as `one node; not the region eu`.
+    /// The further losses after which all brokers are still served, such as `one node; not the region eu`.
     pub(super) fn bears(&self) -> String {
         let hangs = |node: &NodeId| matches!(self.reports.get(node), Some(Some(report)) if report.disk_hangs);
         let live = |node: &NodeId| self.state.node(*node).is_some_and(|it| it.lease == Lease::Live) && !hangs(node);
         let spare =
             |voters: &[NodeId]| voters.iter().filter(|it| live(it)).count().saturating_sub(voters.len() / 2 + 1);
-        let nodes = match self.quorums().map(|nodes| spare(&nodes)).min().unwrap_or(0) {
+        let homes = Vec::from_iter(self.state.homes().filter(|home| self.state.has_brokers(home.id)));
+        let of_homes = homes.iter().flat_map(|home| self.quorums_of_home(home.id));
+        let nodes = match self.quorums().chain(of_homes).map(|nodes| spare(&nodes)).min().unwrap_or(0) {
             0 => "no node".to_owned(),
             1 => "one node".to_owned(),
             many => format!("{many} nodes"),
         };
-        match (self.regions().is_empty(), self.needed_regions(live)) {
+        let mut needed = self.needed_regions(live);
+        for home in homes {
+            let region = format!("the region {}", home.region);
+            needed.retain(|other| *other != region);
+            needed.push(format!("{region} (it has the only data of its home brokers)"));
+        }
+        match (self.regions().is_empty(), needed) {
             (true, _) => nodes,
             (false, needed) if needed.is_empty() => format!("{nodes}; any one region"),
             (false, needed) => format!("{nodes}; not {}", needed.join(", not ")),
@@ -76,6 +84,12 @@ impl Seen<'_> {
     fn quorums(&self) -> impl Iterator<Item = Vec<NodeId>> {
         let retained = Vec::from_iter(self.state.counted_nodes(CellId::CLUSTER));
         self.voters().map(|(_, voters)| voters.to_vec()).chain([retained])
+    }
+
+    /// The quorums of a home, by the planned replicas: only its own nodes know its voters.
+    fn quorums_of_home(&self, home: CellId) -> impl Iterator<Item = Vec<NodeId>> {
+        let groups = self.state.groups().filter(move |group| group.cell() == home);
+        groups.map(|group| self.state.replicas(group).to_vec()).filter(|nodes| !nodes.is_empty())
     }
 
     /// The regions of the nodes; none if no node names one.

@@ -8,37 +8,65 @@ use crate::api::Readiness;
 use crate::api::health::{DRAINED, Seen, numbered};
 
 impl Seen<'_> {
-    /// Everything that somebody must repair, or that needs more time.
+    /// Everything that somebody must repair, or that needs more time. A cause and its effects are one problem.
     pub(super) fn problems(&self, ready: &Readiness, settled: &Readiness) -> Vec<String> {
-        let mut problems: Vec<String> =
-            self.lost_majority(true).or_else(|| self.lost_majority(false)).into_iter().collect();
-        problems.extend(self.state.nodes().filter_map(|node| self.problem_of(node)));
-        problems.extend(self.state.missing_homes().map(|home| {
+        let mut problems = match self.lost_majority(true).or_else(|| self.lost_majority(false)) {
+            // Without a majority, no node serves clients, and this node's view of the leases is out of date.
+            Some(cause) => vec![[vec![cause], self.failed_connections(|_| true)].concat().join("; ")],
+            None => self.outages(ready),
+        };
+        problems.extend(self.recovery_in_words());
+        problems.extend(self.hanging_disks());
+        problems.extend(self.groups.iter().filter(|(_, status)| status.replica).filter_map(|(id, status)| {
+            let why = status.stopped.as_ref()?;
+            Some(format!("the replica of group {id} on this node has stopped: {why}"))
+        }));
+        if let (true, Err(why)) = (problems.is_empty(), settled) {
+            problems.push(format!("not everything is in place yet: {why}"));
+        }
+        problems
+    }
+
+    /// One problem for each node that has one, and one for all that the cluster does not serve.
+    fn outages(&self, ready: &Readiness) -> Vec<String> {
+        let unready = ready.as_ref().err().filter(|why| *why != DRAINED || self.state.drain_of(self.own).is_none());
+        let mut problems = Vec::new();
+        for node in self.state.nodes() {
+            let mut findings = Vec::from_iter(self.problem_of(node));
+            findings.extend(self.failed_connections(|to| to == node.id));
+            if node.id == self.own
+                && let Some(why) = unready
+            {
+                findings.push(format!("this node serves no clients: {why}"));
+            } else if matches!(self.reports.get(&node.id), Some(Some(report)) if report.ports_closed) {
+                findings.push(format!("the ports for clients are not open at node {}", node.name));
+            }
+            problems.push(findings.join("; "));
+        }
+        if self.state.node(self.own).is_none() {
+            problems.extend(unready.map(|why| format!("this node serves no clients: {why}")));
+        }
+        problems.push(self.unserved().join("; "));
+        problems.retain(|problem| !problem.is_empty());
+        problems
+    }
+
+    fn unserved(&self) -> Vec<String> {
+        let mut findings = Vec::from_iter(self.state.missing_homes().map(|home| {
             format!(
                 "the cluster does not serve the brokers with the home {}: too few nodes there are live",
                 home.region
             )
         }));
-        problems.extend(self.recovery_in_words());
-        problems.extend(self.unreached());
-        let held = || self.groups.iter().filter(|(_, status)| status.replica);
-        let leaderless: Vec<GroupId> =
-            held().filter(|(_, status)| status.leader.is_none()).map(|(id, _)| *id).collect();
+        findings.extend(self.unserved_shards());
+        let leaderless = self.groups.iter().filter(|(_, status)| status.replica && status.leader.is_none());
+        let leaderless: Vec<GroupId> = leaderless.map(|(id, _)| *id).collect();
         if !leaderless.is_empty() {
             let have = if leaderless.len() == 1 { "has" } else { "have" };
-            problems.push(format!("{} {have} no leader", numbered("group", &leaderless)));
+            findings.push(format!("{} {have} no leader", numbered("group", &leaderless)));
         }
-        problems.extend(held().filter_map(|(id, status)| {
-            let why = status.stopped.as_ref()?;
-            Some(format!("the replica of group {id} on this node has stopped: {why}"))
-        }));
-        problems.extend(self.too_few_for_retained());
-        let unready = ready.as_ref().err().filter(|why| *why != DRAINED || self.state.drain_of(self.own).is_none());
-        problems.extend(unready.map(|why| format!("this node serves no clients: {why}")));
-        if let (true, Err(why)) = (problems.is_empty(), settled) {
-            problems.push(format!("not everything is in place yet: {why}"));
-        }
-        problems
+        findings.extend(self.too_few_for_retained());
+        findings
     }
 
     /// What does not stop the cluster now, but may soon.

@@ -75,7 +75,9 @@ fn a_healthy_cluster_has_no_problems_and_another_lists_them() {
     let moving = "not everything is in place yet: 3 groups are yet to be placed";
     assert_eq!(problems(&up, &metadata(Some(1)), Ok(()), Err("3 groups are yet to be placed".into())), [moving]);
     let one = problems(&[member(2, Down), member(3, Up)], &metadata(None), Err("why".into()), Err("x".into()));
-    assert_eq!(one, ["node b is down or unreachable", "group 0 has no leader", "this node serves no clients: why"]);
+    assert_eq!(one, ["this node serves no clients: why", "node b is down or unreachable", "group 0 has no leader"]);
+    let two = problems(&[member(2, Down), member(3, Down)], &metadata(None), Err("why".into()), Err("x".into()));
+    assert_eq!(two, ["no majority: b and c are down or unreachable. Start one of them"]);
 }
 
 #[test]
@@ -94,8 +96,10 @@ fn the_reports_of_all_nodes_say_who_cannot_reach_whom() {
     let (problems, _) = said(&[], [refused(), refused(), None]);
     assert_eq!(
         problems,
-        ["node c is down or unreachable", "nodes a and b cannot reach node c at c:1 by TCP: connection refused"]
+        ["node c is down or unreachable; nodes a and b cannot reach node c at c:1 by TCP: connection refused"]
     );
+
+    assert_eq!(said(&[], [to_c(Fault::Udp), well(), None]), (vec!["node c is down or unreachable".into()], vec![]));
 
     let down = [member(2, MemberState::Down), member(3, MemberState::Down)];
     let (problems, warnings) = said(&down, [to_c(Fault::Relayed(NodeId(2))), to_c(Fault::Udp), well()]);

@@ -1,5 +1,7 @@
 //! Actions on the credentials that the cluster stores.
 
+mod search;
+
 use rookery_base::blocking::run_blocking;
 use rookery_edge::auth::{
     Clients, Credential, DELETED_AT_ONCE, Order, deletion, is_stored_revoked, issued_passwords, new_passwords,
@@ -8,9 +10,10 @@ use rookery_edge::auth::{
 use rookery_metadata::{CommandBody, StoredKind, TextHash};
 use rookery_proto::admin;
 
+use self::search::Search;
 use super::{about, jtis};
 use crate::api::parse::BrokerRef;
-use crate::api::{Access, ApiError, ApiResult, Call, Caller, rfc3339};
+use crate::api::{Access, ApiError, ApiResult, Call, Caller, Page, rfc3339};
 
 /// Most stored credentials in one answer.
 pub const MAX_STORED_PER_PAGE: usize = 1000;
@@ -41,7 +44,7 @@ pub(super) async fn issue_passwords(
 
 pub async fn list_credentials(call: Call, r: admin::ListCredentialsRequest) -> ApiResult<admin::ListCredentialsReply> {
     let target = BrokerRef::parse(&r.namespace, &r.broker)?;
-    let after = Some(&r.after).filter(|after| !after.is_empty()).map(|id| hash_behind(id)).transpose()?;
+    let search = Search::parse(&r)?;
     let most = if r.most == 0 { MAX_STORED_PER_PAGE } else { MAX_STORED_PER_PAGE.min(r.most as usize) };
     let caller = call.read(Access::VIEWER).await?;
     let (state, broker) = (&caller.state, caller.broker(&target)?.id);
@@ -53,14 +56,27 @@ pub async fn list_credentials(call: Call, r: admin::ListCredentialsRequest) -> A
             StoredKind::IngestKey { .. } => "INGEST_KEY",
         };
         let (client_id, expires_on) = (it.client.to_string(), it.grant.expires.map(rfc3339));
-        admin::StoredCredential { client_id, jti, r#type: kind.to_owned(), expires_on, revoked }
+        admin::StoredCredential {
+            client_id,
+            jti,
+            r#type: kind.to_owned(),
+            issued_on: rfc3339(it.issued),
+            expires_on,
+            revoked,
+        }
     };
+    let total = state.stored_count(broker) as u64;
+    if let Some(search) = search {
+        let page = Page { after: &r.after, skip: 0, most };
+        let found = caller.scan(|| search.run(state, broker, caller.clock.wall(), page)).await?.map(message);
+        return Ok(admin::ListCredentialsReply { credentials: found.rows, next: found.next, total });
+    }
+    let after = Some(&r.after).filter(|after| !after.is_empty()).map(|id| hash_behind(id)).transpose()?;
     let credentials: Vec<_> = match r.client_id.as_str() {
         "" => state.stored_of(broker, after.as_ref()).take(most).map(message).collect(),
         client => state.stored_of_client(broker, client, after).take(most).map(message).collect(),
     };
     let next = credentials.last().filter(|_| credentials.len() == most).map(|last| last.jti.clone());
-    let total = state.stored_count(broker) as u64;
     Ok(admin::ListCredentialsReply { credentials, next: next.unwrap_or_default(), total })
 }
 
