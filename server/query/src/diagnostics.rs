@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::{Numbered, PROMPT};
 
 impl Numbered for ClientSearch {
-    const NUMBER: u8 = 60;
+    const NUMBER: u8 = 90;
     const DEADLINE: Duration = PROMPT;
     type Response = Vec<Ranked>;
 
@@ -19,7 +19,7 @@ impl Numbered for ClientSearch {
 }
 
 impl Numbered for TapWanted {
-    const NUMBER: u8 = 61;
+    const NUMBER: u8 = 91;
     const DEADLINE: Duration = PROMPT;
     type Response = Tapped;
 
@@ -51,7 +51,7 @@ pub struct Skipped {
 }
 
 impl Numbered for FindSkipped {
-    const NUMBER: u8 = 62;
+    const NUMBER: u8 = 92;
     const DEADLINE: Duration = PROMPT;
     type Response = Skipped;
 }
@@ -78,7 +78,7 @@ pub struct Resources {
 }
 
 impl Numbered for ReadResources {
-    const NUMBER: u8 = 63;
+    const NUMBER: u8 = 93;
     const DEADLINE: Duration = PROMPT;
     type Response = Resources;
 }

@@ -42,7 +42,7 @@ export function howToConnect(scope, signal) {
   const language = Object.assign(select(Object.keys(SAMPLES)), { ariaLabel: "Sample" });
   const sample = h("div");
   const about = live(signal, 60_000, async () => {
-    const { endpoint, auth_type } = await call("describeBroker", scope);
+    const { endpoint, auth_type, domains = [] } = await call("describeBroker", scope);
     // Not all browsers parse the host of an unknown scheme.
     const [host, port = "8883"] = endpoint.replace("mqtts://", "").split(":");
     const target = {
@@ -67,7 +67,10 @@ export function howToConnect(scope, signal) {
       " as the password and its client ID as the user name. ",
     ];
     const trust = "`ca.crt` is the CA of the server's certificate: by default `pki/ca.crt` in a node's data directory.";
-    return [facts({ Endpoint: mono(endpoint) }), muted(target.password && login, prose(trust))];
+    return [
+      facts({ Endpoint: mono(endpoint), "Custom domains": domains.length > 0 && mono(domains.join(" ")) }),
+      muted(target.password && login, prose(trust)),
+    ];
   });
   return card(
     "How to connect",
