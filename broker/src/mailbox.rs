@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
+use rookery_base::clock::Moment;
 use rookery_base::ids::{BrokerId, IngestId, WorkerId};
 use rookery_shard::ClaimKey;
 use rookery_shard::worker_api::{
@@ -104,6 +105,10 @@ pub enum Mail {
     Redirect { most: usize, answer: Box<dyn FnOnce(usize) + Send> },
     /// See [`super::core::Input::EndRedirect`].
     EndRedirect,
+    /// See [`super::core::Input::Rebalance`]. Calls back with the number of disconnected clients.
+    Rebalance { most: usize, before: Moment, answer: Box<dyn FnOnce(usize) + Send> },
+    /// Calls back with [`super::core::Core::claimants`].
+    CountClients(Box<dyn FnOnce(usize) + Send>),
     /// Calls back with [`super::core::Core::slow_subscribers`].
     SlowSubscribers { most: usize, answer: Box<dyn FnOnce(Vec<ClaimKey>) + Send> },
     /// Calls back with the result of [`super::core::Core::scan_clients`], and returns the scan.

@@ -181,3 +181,26 @@ tests:
             exp_annotations:
               summary: "Broker b2 overloads a. Bottleneck: disk"
               description: Its clients are slowed down. `rookery cluster status` names the broker and the saturated nodes.
+
+  - name: backups fail until one is overdue
+    interval: 1m
+    input_series:
+      - {series: 'rookery_backup_failing{job="rookery", instance="a"}', values: 1x60}
+      - {series: 'rookery_backup_overdue{job="rookery", instance="a"}', values: 0x30 1x30}
+    alert_rule_test:
+      - {alertname: RookeryBackupOverdue, eval_time: 25m}
+      - alertname: RookeryBackupFailing
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: rookery}
+            exp_annotations:
+              summary: rookery cannot store a backup, or cannot delete old ones
+              description: "`rookery cluster status` says why."
+      - {alertname: RookeryBackupFailing, eval_time: 45m}
+      - alertname: RookeryBackupOverdue
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: rookery}
+            exp_annotations:
+              summary: rookery has had no good backup for two intervals
+              description: "`rookery cluster status` says why."

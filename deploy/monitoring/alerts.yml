@@ -160,6 +160,23 @@ groups:
           summary: The last API token of {{ $labels.job }} expires in {{ $value | humanizeDuration }}
           description: Make a new one with `rookery token create`.
 
+      - alert: RookeryBackupOverdue
+        # A node that is cut off does not hear of new backups.
+        expr: min by (job) (rookery_backup_overdue) == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has had no good backup for two intervals"
+          description: "`rookery cluster status` says why."
+
+      - alert: RookeryBackupFailing
+        expr: min by (job) (rookery_backup_failing) == 1 unless min by (job) (rookery_backup_overdue) == 1
+        for: 20m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} cannot store a backup, or cannot delete old ones"
+          description: "`rookery cluster status` says why."
+
       - alert: RookeryLogLinesLost
         expr: increase(rookery_log_lines_lost_total[15m]) > 0
         labels: {severity: warning}

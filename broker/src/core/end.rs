@@ -12,7 +12,7 @@ use rookery_shard::worker_api::{Keep, Leave, Need};
 pub(super) use self::claims::HeldClaims;
 use self::claims::Releasing;
 pub(super) use self::kick::Evictions;
-pub(super) use self::redirect::{DRAINED, Redirection};
+pub(super) use self::redirect::{DRAINED, REBALANCED, Redirection};
 use super::clients::{Client, Progress, Remains};
 use super::history::{Cause, Past};
 use super::read::Fault;

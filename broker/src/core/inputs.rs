@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use rookery_base::clock::Moment;
 use rookery_base::ids::{BrokerId, ClientId, Epoch, GroupId, IngestId, Nonce, WorkerId};
 use rookery_shard::Progress;
 use rookery_shard::worker_api::{
@@ -97,6 +98,8 @@ pub enum Input<'a> {
     Redirect { most: usize },
     /// This node takes clients again.
     EndRedirect,
+    /// Disconnects up to `most` clients that connected before `before`, so that they spread over the nodes.
+    Rebalance { most: usize, before: Moment },
     /// The process has not run for a while, so sockets and mail may have been unread for that long.
     Resumed,
     /// Time passed.

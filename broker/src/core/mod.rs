@@ -330,6 +330,7 @@ impl Core {
             Input::CloseAll { reason } => self.stop_serving(true, reason, view, out),
             Input::Redirect { most } => self.on_redirect(most, view, out),
             Input::EndRedirect => self.redirection = None,
+            Input::Rebalance { most, before } => self.on_rebalance(most, before, out),
             Input::Resumed => self.on_pause_ended(now),
             Input::Tick => self.on_tick(now, view, out),
         }

@@ -7,7 +7,7 @@ use rookery_shard::worker_api::{Report, cut};
 use serde_json::{Value, json};
 
 use super::clients::Client;
-use super::end::DRAINED;
+use super::end::{DRAINED, REBALANCED};
 use super::history::Cause;
 use super::{Admitted, ConnKey, Core, Effect};
 use crate::mqtt::codec::{Connect, ReasonCode};
@@ -72,6 +72,7 @@ fn reason(cause: Cause) -> &'static str {
         Cause::Client(_) => "client_disconnected",
         Cause::Lost => "connection_lost",
         Cause::Server(ending) if ending == DRAINED => "node_drained",
+        Cause::Server(ending) if ending == REBALANCED => "rebalanced",
         Cause::Server(ending) => match ending.reason {
             ReasonCode::SESSION_TAKEN_OVER => "taken_over",
             ReasonCode::KEEP_ALIVE_TIMEOUT => "keep_alive_timeout",

@@ -89,6 +89,12 @@ impl Turns {
                 answer(shared.core.borrow().claimants());
             }
             Mail::EndRedirect => shared.step(Input::EndRedirect),
+            Mail::Rebalance { most, before, answer } => {
+                let moved = shared.core.borrow().movable(before).take(most).count();
+                shared.step(Input::Rebalance { most, before });
+                answer(moved);
+            }
+            Mail::CountClients(answer) => answer(shared.core.borrow().claimants()),
             Mail::SlowSubscribers { most, answer } => answer(shared.core.borrow().slow_subscribers(most)),
             Mail::Scan { mut scan, answer } => answer(shared.core.borrow().scan_clients(&mut scan), *scan),
             Mail::Tap { wanted, answer } => answer(shared.core.borrow_mut().tap(shared.now(), wanted)),

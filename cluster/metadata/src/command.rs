@@ -285,6 +285,7 @@ impl CommandBody {
             Self::Maintenance(Maintenance::StopCounting(_) | Maintenance::CountAgain(_)) => {
                 Level::RETAINED_WITHOUT_DEAD
             }
+            Self::Maintenance(Maintenance::Backup(_)) => Level::PINNED_BACKUPS,
             Self::Maintenance(_) => Level::MAINTENANCE,
             _ => Level::FIRST,
         }

@@ -9,6 +9,7 @@ use rookery_base::limits::{MOST_SHARD_REPLICAS, SHARD_REPLICAS};
 use serde::{Deserialize, Serialize};
 
 use super::apply::{Answer, Cx};
+use super::backup_schedule::{self, BackupStep};
 use super::journal::Change;
 use super::nodes::{Lease, existing, store};
 use super::outcome::{Outcome, Refused};
@@ -96,6 +97,8 @@ pub enum Maintenance {
     StopCounting(Incarnation),
     /// This incarnation has all retained messages on disk, so its node counts again. Refused if it has ended.
     CountAgain(Incarnation),
+    /// A step of scheduled backups.
+    Backup(BackupStep),
 }
 
 impl State {
@@ -156,6 +159,7 @@ pub(super) fn run(state: &mut State, cx: Cx, command: &Maintenance) -> Answer {
         Maintenance::LeaveAfterDelivery(node) => super::leaving::leave(state, cx, node, true),
         Maintenance::StopCounting(incarnation) => set_counted(state, cx, incarnation, false),
         Maintenance::CountAgain(incarnation) => set_counted(state, cx, incarnation, true),
+        Maintenance::Backup(ref step) => backup_schedule::run(state, cx, step),
         Maintenance::Settings(change) => set_settings(state, cx, change),
     }
 }

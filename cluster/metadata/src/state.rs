@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use super::access::BrokerAccess;
 use super::accounts::Account;
 use super::audit::AuditLog;
+use super::backup_schedule::BackupSchedule;
 use super::brokers::Broker;
 use super::ceilings::{CeilingScope, Ceilings};
 use super::cluster::{Cluster, JoinToken};
@@ -84,6 +85,7 @@ pub struct State {
     pub(super) usage: OrdMap<UsageOwner, Arc<UsageDays>>,
     pub(super) ceilings: OrdMap<CeilingScope, Arc<Ceilings>>,
     pub(super) sso: Sso,
+    pub(super) backup_schedule: BackupSchedule,
     /// Only in a node's view: what the lease groups of homes have applied on that node.
     #[serde(skip)]
     pub(super) home_leases: OrdMap<CellId, Arc<State>>,

@@ -113,8 +113,8 @@ pub(super) fn of_node(
     if !variables.get("AWS_EC2_METADATA_DISABLED").is_some_and(|it| it.eq_ignore_ascii_case("true")) {
         return Ok(builder);
     }
-    Err("this node has no credentials for S3: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY for it, or give the \
-         ingest an access key"
+    Err("this node has no credentials for S3: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY for it. An ingest \
+         can also have its own access key"
         .to_owned())
 }
 

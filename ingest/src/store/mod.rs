@@ -15,7 +15,7 @@ use futures_util::future::BoxFuture;
 
 pub use self::environment::Variables;
 pub use self::folder::Folder;
-pub use self::s3::{Credentials, S3};
+pub use self::s3::{Credentials, S3, Upload};
 pub use self::web::{Web, WebAnswer, WebRequest};
 use crate::render::Object;
 

@@ -34,12 +34,12 @@ impl Note {
         Self(folder.join(name).with_extension(ENDING))
     }
 
-    async fn read(&self) -> Vec<String> {
+    pub async fn read(&self) -> Vec<String> {
         tokio::fs::read_to_string(&self.0).await.unwrap_or_default().lines().map(str::to_owned).collect()
     }
 
     /// A failure does not stop the upload, or a full disk would stay full.
-    async fn write(&self, ids: &[String]) {
+    pub async fn write(&self, ids: &[String]) {
         let (file, text) = (self.0.clone(), ids[ids.len().saturating_sub(MAX_UNFINISHED)..].join("\n"));
         let _ = tokio::task::spawn_blocking(move || save(&file, &text)).await;
     }

@@ -1,5 +1,7 @@
 //! A bucket of S3, or of a store with the same API, as a destination.
 
+mod large;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,6 +15,7 @@ use object_store::path::Path;
 use object_store::{Attribute, Attributes, Error, GetOptions, ObjectStore as _, ObjectStoreExt as _, RetryConfig};
 use rookery_metadata::Bucket;
 
+pub use self::large::Upload;
 use super::errors::{explain, is_not_implemented, wants_checksum};
 use super::parts::{self, Note, PART_BYTES};
 use super::web::{LargeAnswer, Through};

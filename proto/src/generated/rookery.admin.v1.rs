@@ -1130,6 +1130,33 @@ pub struct StatusReply {
     /// True if the answering node reaches no majority. Then `leases`, `groups` and `bears` are only its last knowledge.
     #[prost(bool, tag = "16")]
     pub in_minority: bool,
+    /// Absent unless a node has the setting `backup.to`.
+    #[prost(message, optional, tag = "20")]
+    pub backups: ::core::option::Option<BackupStatus>,
+}
+/// The state of scheduled backups.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupStatus {
+    /// Seconds between two backups.
+    #[prost(uint64, tag = "1")]
+    pub interval: u64,
+    /// Seconds since the last good backup began; absent if there is none.
+    #[prost(uint64, optional, tag = "2")]
+    pub age: ::core::option::Option<u64>,
+    /// The name of the node that made it.
+    #[prost(string, tag = "3")]
+    pub node: ::prost::alloc::string::String,
+    /// Its path on that node, or its URL.
+    #[prost(string, tag = "4")]
+    pub location: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "5")]
+    pub bytes: u64,
+    /// Why the last attempt failed, or could not delete old backups; empty otherwise.
+    #[prost(string, tag = "6")]
+    pub error: ::prost::alloc::string::String,
+    /// Whether two intervals have passed without a good backup.
+    #[prost(bool, tag = "7")]
+    pub overdue: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Drain {

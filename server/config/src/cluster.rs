@@ -17,6 +17,8 @@ pub struct ClusterConfig {
     pub seeds: Vec<String>,
     /// `cluster.shards`; only for a new cluster.
     pub shards: u32,
+    /// `cluster.rebalance_rate`, in clients a second.
+    pub rebalance_rate: usize,
     /// `cluster.sealing_key`.
     pub sealing_key: Option<KeySource>,
 }
@@ -29,6 +31,7 @@ impl ClusterConfig {
             advertise: (!advertise.is_empty()).then(|| advertise.to_owned()),
             seeds: values.texts("cluster.seeds"),
             shards: values.integer("cluster.shards")? as u32,
+            rebalance_rate: values.integer("cluster.rebalance_rate")? as usize,
             sealing_key: values.text("cluster.sealing_key").parse().ok(),
         })
     }

@@ -21,6 +21,7 @@ pub const SECTIONS: &[Section] = &[
               not follow redirects and uses no proxy.",
     },
     Section { name: "ingest", doc: "The logs of ingests, and where they are delivered." },
+    Section { name: "backup", doc: "Scheduled backups of the whole cluster." },
 ];
 
 /// The settings.
@@ -106,6 +107,13 @@ pub const FIELDS: &[Field] = &[
         doc: "Session shards of a new cluster. Only `rookery cluster init` reads this setting; later the number is \
               fixed. More shards spread the sessions over more nodes and cost more heartbeats; 16 is good for up to \
               about 16 nodes.",
+    },
+    Field {
+        key: "cluster.rebalance_rate",
+        kind: Kind::Integer { min: 0, max: 10_000, unit: "clients" },
+        default: "0",
+        doc: "How many clients a second this node disconnects after another node has started, until it has only its share. \
+              Set it only if clients connect through a load balancer or a DNS name with all nodes. 0: clients stay.",
     },
     Field {
         key: "cluster.sealing_key",
@@ -409,5 +417,34 @@ pub const FIELDS: &[Field] = &[
               how long a destination may be down unnoticed. Clients also wait when their namespace has four times as \
               much, or their account eight times. All writes stop at five and ten times: keep that well below the size \
               of the disk.",
+    },
+    Field {
+        key: "backup.to",
+        kind: Kind::Path,
+        default: "",
+        doc: "Where scheduled backups go: an existing directory, or `s3://BUCKET/PREFIX`. One of the nodes with this \
+              setting makes each backup. For S3, the node uses its own credentials, `AWS_REGION` and \
+              `AWS_ENDPOINT_URL`. Empty: this node makes none.",
+    },
+    Field {
+        key: "backup.every",
+        kind: Kind::Integer { min: 1, max: 366 * 86_400, unit: "seconds" },
+        default: "21600",
+        doc: "Time between two backups, such as `\"6h\"`. A failed backup is tried again within about 5 minutes.",
+    },
+    Field {
+        key: "backup.keep",
+        kind: Kind::Integer { min: 0, max: 10_000, unit: "backups" },
+        default: "28",
+        doc: "How many backups of this cluster to keep in `backup.to`. Older ones are deleted after each good backup. \
+              0: delete none.",
+    },
+    Field {
+        key: "backup.key",
+        kind: Kind::KeySource,
+        default: "",
+        doc: "Where this node reads the keys for encrypted backups, in the format of `cluster.sealing_key`. The first key \
+              encrypts, and `rookery cluster restore` tries all. Keep a copy outside the cluster. Empty: backups are not \
+              encrypted.",
     },
 ];

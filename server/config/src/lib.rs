@@ -6,6 +6,7 @@
 //! types.
 
 mod api;
+mod backup;
 mod cgroup;
 mod cluster;
 mod defaults;
@@ -33,6 +34,7 @@ use std::ffi::OsString;
 use std::path::Path;
 
 pub use api::{ApiConfig, ApiTls};
+pub use backup::{BackupConfig, Location};
 pub use cluster::{ClusterConfig, outward, routed};
 pub use defaults::{FIELDS, SECTIONS};
 pub use error::ConfigError;
@@ -73,6 +75,8 @@ pub struct Config {
     pub outbound: OutboundConfig,
     /// The logs of ingests.
     pub ingest: IngestConfig,
+    /// Scheduled backups.
+    pub backup: BackupConfig,
 }
 
 impl Config {
@@ -117,6 +121,7 @@ impl Config {
             log: LogConfig::from_values(values)?,
             outbound: OutboundConfig::from_values(values)?,
             ingest: IngestConfig::from_values(values)?,
+            backup: BackupConfig::from_values(values)?,
         };
         config.check_ports(values)?;
         Ok(config)

@@ -1,5 +1,6 @@
 //! A whole node: starts the drivers of all other crates, connects them, and stops them.
 
+pub mod backups;
 pub mod client_tls;
 mod features;
 pub mod homes;

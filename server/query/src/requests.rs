@@ -182,3 +182,13 @@ impl Numbered for OfflineSessions {
     const DEADLINE: Duration = PROMPT;
     type Response = BTreeMap<(BrokerId, GroupId), u64>;
 }
+
+/// How many clients the node's workers have, in all cells.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct ClientCount;
+
+impl Numbered for ClientCount {
+    const NUMBER: u8 = 19;
+    const DEADLINE: Duration = PROMPT;
+    type Response = usize;
+}

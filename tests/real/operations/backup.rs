@@ -23,7 +23,7 @@ use crate::mqtt::sessions::{session, settled};
 use crate::operations::bad_start::settings;
 
 /// Queues a message for a session on node `id` and in a named queue, and retains another one.
-async fn leave_messages(cluster: &Cluster, id: u64, who: &(String, String), other: &(String, String)) {
+pub async fn leave_messages(cluster: &Cluster, id: u64, who: &(String, String), other: &(String, String)) {
     let info = cluster.info();
     let create =
         format!("queue create news --filter news/# --keep 1h --broker {} --namespace {}", info.broker, info.namespace);

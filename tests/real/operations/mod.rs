@@ -10,4 +10,5 @@ mod log;
 mod manual;
 mod proxies;
 mod refusals;
+mod scheduled_backups;
 mod threads;

@@ -81,6 +81,7 @@ const PURE: &[&str] = &[
     "server/hubs/src/fields",
     "server/hubs/src/properties",
     "server/hubs/src/session",
+    "server/node/src/backups/schedule",
     "webpubsub/src",
 ];
 

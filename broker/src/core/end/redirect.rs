@@ -1,6 +1,8 @@
-//! Sends the clients of a drained node to other nodes.
+//! Sends the clients of a drained or crowded node to other nodes.
 
 use std::collections::BTreeMap;
+
+use rookery_base::clock::Moment;
 
 use super::references;
 use crate::core::{Admitted, ConnKey, Core, Effect, Principal, Transport, View};
@@ -8,6 +10,10 @@ use crate::mqtt::codec::ReasonCode;
 use crate::mqtt::session::Ending;
 
 pub(in crate::core) const DRAINED: Ending = Ending::with(ReasonCode::USE_ANOTHER_SERVER, "this node is drained");
+pub(in crate::core) const REBALANCED: Ending =
+    Ending::with(ReasonCode::USE_ANOTHER_SERVER, "other nodes have fewer clients");
+/// A session with a shorter expiry, in seconds, might end before its client has reconnected.
+const MIN_EXPIRY_S: u32 = 60;
 
 /// Where the clients of a drained node are sent.
 #[derive(Debug, Default)]
@@ -44,6 +50,23 @@ impl Core {
         for key in going.take(most).map(|(key, _)| key).collect::<Vec<_>>() {
             self.redirect(key, out);
         }
+    }
+
+    /// The MQTT clients from before `before` that can reconnect without losing a subscription.
+    pub fn movable(&self, before: Moment) -> impl Iterator<Item = ConnKey> {
+        self.clients.admitted().filter_map(move |(key, admitted)| {
+            let client = self.clients.served(key)?;
+            let line = self.clients.line(key)?;
+            let is_mqtt =
+                line.transport != Transport::Http && !matches!(admitted.principal, Principal::Link | Principal::Hub(_));
+            let is_persistent = client.durable().is_some_and(|session| session.expiry >= MIN_EXPIRY_S);
+            (is_mqtt && line.since < before && (is_persistent || client.subscriptions() == 0)).then_some(key)
+        })
+    }
+
+    pub(in crate::core) fn on_rebalance(&mut self, most: usize, before: Moment, out: &mut Vec<Effect>) {
+        let going = self.movable(before).take(most).map(|key| (key, REBALANCED)).collect();
+        self.end_all(going, out);
     }
 
     /// Whether a new connection of this client must go to another node.

@@ -19,6 +19,10 @@ const IN_0_3_0: &[(&str, &str)] = &[
     ("ApiToken", "provenance"),
     ("AuditEvent", "broker"),
     ("Broker", "domains"),
+    ("BackupStep", "Begin Configure End"),
+    ("BackupStep::Begin", "attempt by"),
+    ("BackupStep::Configure", "interval_s node"),
+    ("BackupStep::End", "attempt error stored"),
     ("BrokerLimits", "strict_receive_maximum username_replaces_client_id"),
     ("CaChange", "Cancel Confirm Finish Revert Start Switch"),
     ("CaChange::Confirm", "node step"),
@@ -37,7 +41,7 @@ const IN_0_3_0: &[(&str, &str)] = &[
     ("LinkOptions", "clean_session copies_retained is_state_local state_topic"),
     ("LinkPatch", "clean_session copies_retained is_state_local remote rules state_topic"),
     ("ListHead", "number received"),
-    ("Maintenance", "CountAgain StopCounting"),
+    ("Maintenance", "Backup CountAgain StopCounting"),
     ("NamedQueue", "options updates"),
     ("Origin", "has_one_broker person"),
     ("Person", "issuer name subject"),
@@ -57,6 +61,7 @@ const IN_0_3_0: &[(&str, &str)] = &[
          session_s token_url userinfo_url",
     ),
     ("TokenGrant", "broker"),
+    ("StoredBackup", "began bytes location node"),
     (
         "Usage",
         "connections queued_bytes queued_messages received_bytes received_messages retained_bytes retained_messages \

@@ -4,7 +4,7 @@ import { durationField } from "../admin/resource.js";
 import { call, connection, moveOn } from "../api.js";
 import { queuedBytes } from "../brokers/usage.js";
 import { h } from "../dom.js";
-import { count } from "../format.js";
+import { count, duration } from "../format.js";
 import { action } from "../forms/dialog.js";
 import { live } from "../poll.js";
 import { badge, card, facts, mono, muted, notice, table } from "../widgets.js";
@@ -49,7 +49,7 @@ function moves({ groups }) {
 
 /** @param {ClusterStatus} status @param {Member[]} members */
 function health(status, members) {
-  const { problems, warnings, bears } = status;
+  const { problems, warnings, bears, backups } = status;
   const serving = members.filter((member) => stateOf(status, member)[0] === "good").length;
   return card(
     "Health",
@@ -57,6 +57,7 @@ function health(status, members) {
     facts({
       "Nodes that serve": !status.in_minority && `${serving} of ${members.length}`,
       "Tolerates the loss of": !status.in_minority && bears,
+      "Last backup": backups && (backups.age === null ? "none yet" : `${duration(backups.age * 1000)} ago`),
       "As seen by": members.find((member) => member.id === status.node)?.name,
     }),
     problems.map((text) => notice("bad", text)),

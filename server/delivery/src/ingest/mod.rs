@@ -5,6 +5,7 @@ pub mod feature;
 mod peers;
 mod port;
 mod surroundings;
+pub mod web;
 
 pub use self::peers::service as peer_service;
 pub use self::port::IngestPort;

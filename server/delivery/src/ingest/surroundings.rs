@@ -2,7 +2,6 @@
 
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use rookery_base::disk::{Disk, SystemDisk};
@@ -11,20 +10,14 @@ use rookery_base::limits::disk_reserve;
 use rookery_base::quota::Holder;
 use rookery_config::OutboundConfig;
 use rookery_edge::auth::{Sealer, bucket_purpose};
-use rookery_edge::outbound::{Request, Response, SystemNames, Transfers};
 use rookery_ingest::log::Node;
-use rookery_ingest::store::{Credentials, Folder, S3, Store, Variables, Web, WebAnswer, WebRequest};
+use rookery_ingest::store::{Credentials, Folder, S3, Store, Variables, Web};
 use rookery_metadata::{BucketAccess, Destination, Ingest, Metadata};
 use rookery_net::SharedPeers;
 use rookery_proto::ingest::{CopyRequest, SegmentName};
 
-use super::peers;
+use super::{peers, web};
 use crate::context::Context;
-
-/// How long a request to a store may make no progress.
-const NO_PROGRESS: Duration = Duration::from_secs(60);
-/// The variable with further authorities for the certificates of stores.
-const CA_BUNDLE: &str = "AWS_CA_BUNDLE";
 
 /// Made when an ingest first needs it.
 type LazyWeb = OnceLock<Arc<dyn Web>>;
@@ -37,10 +30,7 @@ pub(super) struct Surroundings {
     data: PathBuf,
     outbound: OutboundConfig,
     variables: Variables,
-    /// For buckets that tenants chose: it follows `outbound.allow`.
     of_tenants: LazyWeb,
-    /// For buckets with the node's own credentials. Only operators choose them, and a role's credentials come from
-    /// addresses that are not public.
     of_operators: LazyWeb,
 }
 
@@ -58,16 +48,15 @@ impl Surroundings {
             of_operators: OnceLock::new(),
         }
     }
+}
 
-    /// A failure is not kept: the operator may repair a file of authorities while the node runs.
-    fn web(&self, lazy: &LazyWeb, config: &OutboundConfig) -> Result<Arc<dyn Web>, String> {
-        if let Some(web) = lazy.get() {
-            return Ok(web.clone());
-        }
-        let bundle = self.variables.get(CA_BUNDLE).map(|file| (CA_BUNDLE, file.as_ref()));
-        let web = Transfers::start(config, Arc::new(SystemNames::default()), bundle)?;
-        Ok(lazy.get_or_init(|| Arc::new(OutboundWeb(web))).clone())
+/// A failure is not kept: the operator may repair a file of authorities while the node runs.
+fn cached(lazy: &LazyWeb, start: impl FnOnce() -> Result<Arc<dyn Web>, String>) -> Result<Arc<dyn Web>, String> {
+    if let Some(web) = lazy.get() {
+        return Ok(web.clone());
     }
+    let web = start()?;
+    Ok(lazy.get_or_init(|| web).clone())
 }
 
 impl Node for Surroundings {
@@ -89,11 +78,11 @@ impl Node for Surroundings {
             BucketAccess::Key { id, sealed } => {
                 let secret = self.sealer.unseal(&bucket_purpose(ingest.id), sealed).map_err(|why| why.to_string())?;
                 let credentials = Credentials::Key { id, secret: &String::from_utf8_lossy(&secret) };
-                S3::open(bucket, &credentials, self.web(&self.of_tenants, &self.outbound)?, notes)
+                let web = cached(&self.of_tenants, || web::of_tenants(&self.outbound, &self.variables))?;
+                S3::open(bucket, &credentials, web, notes)
             }
             BucketAccess::Node { profile } => {
-                let allow = ["0.0.0.0/0", "::/0"].iter().filter_map(|all| all.parse().ok()).collect();
-                let web = self.web(&self.of_operators, &OutboundConfig { allow, ..self.outbound.clone() })?;
+                let web = cached(&self.of_operators, || web::of_operators(&self.outbound, &self.variables))?;
                 S3::open(
                     bucket,
                     &Credentials::Node { profile: profile.as_deref(), variables: &self.variables },
@@ -129,22 +118,5 @@ impl Node for Surroundings {
 
     fn release(&self, to: NodeId, through: SegmentName) -> BoxFuture<'static, ()> {
         Box::pin(peers::release(self.peers.clone(), to, through))
-    }
-}
-
-/// Sends an ingest's requests under the rules for outgoing connections.
-struct OutboundWeb(Transfers);
-
-impl Web for OutboundWeb {
-    fn send(
-        &self,
-        WebRequest { method, url, headers, body, most }: WebRequest,
-    ) -> BoxFuture<'_, Result<WebAnswer, String>> {
-        Box::pin(async move {
-            let request = Request { url, method, headers, body, timeout: NO_PROGRESS, most, holder: None };
-            let Response { status, headers, body } =
-                self.0.transfer(request).await.map_err(|error| error.to_string())?;
-            Ok(WebAnswer { status, headers, body })
-        })
     }
 }

@@ -56,7 +56,9 @@ pub use passwords::{
     start_of_hash, stored_id, stored_named, unusable, with_id,
 };
 pub use revoking::{Revoked, Unrevocable, is_client_revoked, revocable, revoked_client, stored};
-pub use sealing::{CA_KEY_PURPOSE, KeyFileError, MAX_FILE_BYTES, Sealer, Unsealable, key_of, reseal_authority};
+pub use sealing::{
+    CA_KEY_PURPOSE, KeyFileError, MAX_FILE_BYTES, Sealer, Unsealable, key_of, reseal_authority, sealed_len,
+};
 pub use tokens::{
     NewApiToken, TokenDenied, check_api_token, is_owner, looks_like_api_token, named_api_token, new_api_token,
     owner_token,

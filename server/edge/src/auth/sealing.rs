@@ -27,7 +27,7 @@ const TAG_LEN: usize = 16;
 pub const MAX_FILE_BYTES: u64 = 8192;
 
 /// Length of an encrypted secret of `secret` bytes.
-pub(super) const fn sealed_len(secret: usize) -> usize {
+pub const fn sealed_len(secret: usize) -> usize {
     HEADER_LEN + secret + TAG_LEN
 }
 
@@ -147,6 +147,7 @@ impl Sealer {
     /// # Errors
     /// It has no key, or something else than keys. The error does not show it.
     pub fn parse_keys(text: &str) -> Result<([u8; 32], Vec<[u8; 32]>), KeyFileError> {
+        let text = text.trim_start_matches('\u{feff}');
         let words = text.lines().enumerate().flat_map(|(n, line)| line.split_whitespace().map(move |word| (n, word)));
         let keys = words.map(|(n, word)| unhex(word).ok_or(KeyFileError::Line(n + 1)));
         let mut keys = keys.collect::<Result<Vec<[u8; 32]>, _>>()?.into_iter();

@@ -6,7 +6,7 @@ use std::{fs, io};
 
 use rookery_base::clock::UnixMillis;
 use rookery_cluster::join::NodeFiles;
-use rookery_config::{Config, Unavailable};
+use rookery_config::{Config, Location, Unavailable};
 use rookery_edge::listeners::reload;
 use rookery_edge::outbound;
 use rustix::fs::Access;
@@ -22,6 +22,7 @@ pub fn mistakes(config: &Config, now: UnixMillis) -> Vec<String> {
     found.extend(reload::mistakes(&config.listeners, now));
     found.extend(unusable(&config.node.data_dir).map(|why| format!("node.data_dir: {why}")));
     found.extend(sealing_key::mistake(config));
+    found.extend(backup_mistake(config));
     found.extend(outbound::authorities(&config.outbound).err());
     let taken = config.unavailable();
     found.extend(taken.iter().filter(|port| !is_own(port, &config.node.data_dir)).map(ToString::to_string));
@@ -32,6 +33,15 @@ pub fn mistakes(config: &Config, now: UnixMillis) -> Vec<String> {
         Some(format!("{key}: the host name in {at} cannot be resolved: {}", last_words(&error)))
     }));
     found
+}
+
+fn backup_mistake(config: &Config) -> Option<String> {
+    if let Some(Location::Path(folder)) = &config.backup.to
+        && let Err(error) = fs::read_dir(folder).and_then(|_| may(folder, Access::WRITE_OK))
+    {
+        return Some(format!("backup.to: {}: {error}", folder.display()));
+    }
+    sealing_key::read(config.backup.key.as_ref()?).err().map(|why| format!("backup.key: {why}"))
 }
 
 /// Why a node that runs as this user could not use the data folder, or could not create it.

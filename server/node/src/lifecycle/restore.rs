@@ -24,7 +24,7 @@ use rookery_base::rng::SharedRng;
 use rookery_cluster::backup::{About, BackupError, Item, PART_BYTES, Packer, Reader, Retained, Writer};
 use rookery_cluster::join::NodeFiles;
 use rookery_cluster::migrate::{SavedBy, Saving};
-use rookery_config::Config;
+use rookery_config::{Config, Location};
 use rookery_edge::auth::{CA_KEY_PURPOSE, Sealer};
 use rookery_metadata::{CommandBody, Entry, Metadata, Outcome};
 use rookery_net::pki::ClusterCa;
@@ -38,6 +38,7 @@ use super::backup::{read_retained, sealed_for};
 use super::bootstrap::Founded;
 use super::founding::Founding;
 use super::{NodeError, bootstrap, recover};
+use crate::backups::{self, Storage};
 
 /// The file with the entries for the metadata and the shards, until the node first serves.
 const WAITING: &str = "restored";
@@ -110,8 +111,8 @@ fn is_used(path: &Path) -> bool {
 ///
 /// # Errors
 /// The backup cannot be used.
-pub fn check(backup: &Path) -> Result<Contents, BackupError> {
-    let mut reader = open(backup)?;
+fn check(storage: &Storage, backup: &Location) -> Result<Contents, BackupError> {
+    let mut reader = storage.open(backup)?;
     let About { cluster, at, shards, .. } = *reader.about();
     let mut contents = Contents {
         cluster,
@@ -145,15 +146,15 @@ fn open(backup: &Path) -> Result<Reader<BufReader<File>>, BackupError> {
 }
 
 /// The certificate authority in a backup, for a cluster with a new ID.
-fn authority(backup: &Path, rng: &SharedRng) -> Result<Option<ClusterCa>, BackupError> {
-    let mut reader = open(backup)?;
+fn authority(storage: &Storage, backup: &Location, rng: &SharedRng) -> Result<Option<ClusterCa>, BackupError> {
+    let mut reader = storage.open(backup)?;
     let Some(Item::Authority { certificate_pem, sealed_key }) = reader.next_item()? else { return Ok(None) };
     let key = Sealer::new(reader.about().seal, &[]).unseal(CA_KEY_PURPOSE, &sealed_key).map_err(io::Error::other)?;
     let ca = ClusterCa::from_pem(ClusterId(rng.u128()), &certificate_pem, &String::from_utf8_lossy(&key));
     Ok(Some(ca.map_err(io::Error::other)?))
 }
 
-/// Makes a cluster from `backup`. Writes the data folder.
+/// Makes a cluster from `backup`, a file or directory on this machine or in S3. Writes the data folder.
 ///
 /// # Errors
 /// Nothing was written: the backup cannot be used, or the data folder is not empty.
@@ -169,13 +170,16 @@ pub fn restore(
     if data.join(bootstrap::FOUNDING).exists() {
         return Err(NodeError::NotEmpty { data: data.clone(), name: bootstrap::FOUNDING });
     }
-    let named = |error| NodeError::Backup { file: backup.to_owned(), error };
-    let contents = check(backup).map_err(named)?;
-    let ca = if choices.new_authority { None } else { authority(backup, rng).map_err(named)? };
+    let storage = &Storage::of_node(config);
+    let found = Location::parse(backup).map_err(io::Error::other).and_then(|given| backups::find(storage, &given));
+    let backup = &found.map_err(|error| NodeError::Backup { file: backup.to_owned(), error: error.into() })?;
+    let named = |error| NodeError::Backup { file: backup.to_string().into(), error };
+    let contents = check(storage, backup).map_err(named)?;
+    let ca = if choices.new_authority { None } else { authority(storage, backup, rng).map_err(named)? };
     let founded = bootstrap::restored(config, clock, rng.as_ref(), contents.shards, ca, |files| {
         let config = StoreConfig::new(clock.clone(), rng.clone());
         let store = Store::open(&data.join("retained"), Arc::new(SystemDisk), config)?;
-        let filled = fill(data, files, &store, rng, backup, choices);
+        let filled = fill(data, files, &store, rng, storage, backup, choices);
         store.close();
         filled
     })?;
@@ -187,12 +191,13 @@ fn fill(
     files: &NodeFiles,
     store: &Store,
     rng: &SharedRng,
-    backup: &Path,
+    storage: &Storage,
+    backup: &Location,
     choices: Choices,
 ) -> Result<(), NodeError> {
-    let unread = |error| NodeError::Backup { file: backup.to_owned(), error };
+    let unread = |error| NodeError::Backup { file: backup.to_string().into(), error };
     let unwritten = |error| NodeError::Backup { file: data.join(WAITING), error };
-    let mut reader = open(backup).map_err(unread)?;
+    let mut reader = storage.open(backup).map_err(unread)?;
     let (from, to) = (Sealer::new(reader.about().seal, &[]), Sealer::new(files.secrets.key_encryption_key, &[]));
     // The backup's key is left out: the entries are encrypted with the key of the data folder from now on.
     let about = About { seal: [0; 32], ..reader.about().clone() };

@@ -50,7 +50,7 @@ pub fn mistake(config: &Config) -> Option<String> {
 }
 
 /// The newest key, and the older ones. An error says what is wrong, and never shows what was read.
-fn read(source: &KeySource) -> Result<([u8; 32], Vec<[u8; 32]>), String> {
+pub fn read(source: &KeySource) -> Result<([u8; 32], Vec<[u8; 32]>), String> {
     let (named, found) = match source {
         KeySource::File(path) => (path.display().to_string(), Sealer::read_keys(path)),
         KeySource::Variable(name) => {

@@ -52,6 +52,7 @@ pub fn handlers(admin: &Arc<Admin>) -> Handlers {
         .add_numbered(cells, async |cells, _, Refusals(filter)| Some(cells.cluster().admission.refusals.list(&filter)));
     table.add_numbered(admin, async |admin, _, CertificateWarnings| Some(admin.certificates.warnings()));
     table.add_numbered(admin, log_ends);
+    table.add_numbered(cells, super::rebalance::count_clients);
     table.add_numbered(admin, await_serving);
     table.add_numbered(cells, await_applied);
     table.add_numbered(cells, copy_metadata);

@@ -48,6 +48,7 @@ impl Health for NodeHealth {
         );
         let is_drained = self.admin.metadata.view().drain_of(self.admin.node).is_some();
         page.gauge("rookery_drained", "Whether this node is drained, or is being drained.", u8::from(is_drained));
+        super::scheduled_backups::metrics(&self.admin, page);
         self.cluster(page);
         metrics::links(&self.peers, (self.admin.node, &self.admin.metadata.view()), page);
         let (cells, view) = (&self.admin.cells, self.admin.metadata.view());

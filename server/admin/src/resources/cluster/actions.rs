@@ -1,6 +1,7 @@
 //! Actions on the cluster.
 
 mod backlog;
+mod backups;
 mod certificates;
 mod drops;
 mod links;
@@ -72,6 +73,7 @@ pub async fn status(call: Call, _: admin::StatusRequest) -> ApiResult<admin::Sta
     let (state, members, groups) = (caller.service().view(), cluster.members(), cluster.groups());
     let (ready, settled) = (cluster.ready(), cluster.settled());
     let seen = Seen { own: cluster.me(), state: &state, members: &members, groups: &groups, reports: &reports };
+    let backups = backups::status(&caller);
     Ok(admin::StatusReply {
         node: cluster.me().0,
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -81,6 +83,7 @@ pub async fn status(call: Call, _: admin::StatusRequest) -> ApiResult<admin::Sta
             cluster.warnings(),
             certificates,
             drops,
+            backups.iter().filter_map(backups::warning).collect(),
             bridges,
             warning_of_expiry(caller.service()).into_iter().collect(),
         ]
@@ -89,6 +92,7 @@ pub async fn status(call: Call, _: admin::StatusRequest) -> ApiResult<admin::Sta
         in_minority: seen.lost_majority(true).or_else(|| seen.lost_majority(false)).is_some(),
         broken_links: seen.broken_links(),
         drains: seen.drains(),
+        backups,
         settings: Some(maintenance::settings(&state)),
         ready: ready.is_ok(),
         not_ready_because: ready.err().unwrap_or_default(),

@@ -37,6 +37,24 @@ view!(admin::StatusReply as "ClusterStatus", |it| {
     /// The nodes that are drained, or are being drained.
     drains,
     settings,
+    /// Null unless backups are scheduled.
+    backups,
+});
+
+view!(admin::BackupStatus, |it| {
+    /// Seconds between two backups.
+    interval,
+    /// Seconds since the last good backup began; null if there is none.
+    age,
+    /// The node that made it.
+    node,
+    /// Its path on that node, or its URL.
+    location,
+    bytes,
+    /// Why the last attempt failed, or could not delete old backups; empty otherwise.
+    error,
+    /// Whether two intervals have passed without a good backup.
+    overdue,
 });
 
 view!(admin::Drain, |it| {

@@ -1,0 +1,183 @@
+//! Reads and writes backups at a [`Location`].
+
+use std::cell::OnceCell;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, BufReader, BufWriter, Cursor, Read, Write};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use rookery_base::disk::{SystemDisk, folder_of, replace};
+use rookery_base::ids::ClusterId;
+use rookery_cluster::backup::{BackupError, Reader};
+use rookery_config::{Config, KeySource, Location, OutboundConfig};
+use rookery_edge::auth::Sealer;
+
+use super::catalog::PREFIX;
+use super::encryption::{Decryptor, LABEL_BYTES, cluster_in, read_up_to};
+use super::s3::Bucket;
+use crate::lifecycle::sealing_key;
+
+/// The end of a file's name until the backup is complete.
+const INCOMPLETE: &str = ".part";
+/// An incomplete file that has not changed for this long is left from a crash.
+const ABANDONED: Duration = Duration::from_secs(24 * 3600);
+
+/// A file that is being written. It is discarded unless it is committed.
+pub(super) trait NewFile: Write {
+    /// Makes the file durable under its name, and returns its size.
+    fn commit(self: Box<Self>) -> io::Result<u64>;
+}
+
+/// The access to this machine's files, and to at most one bucket.
+#[derive(Default)]
+pub struct Storage {
+    key: Option<KeySource>,
+    outbound: OutboundConfig,
+    upload_notes: PathBuf,
+    bucket: OnceCell<Bucket>,
+}
+
+impl Storage {
+    pub fn of_node(config: &Config) -> Self {
+        Self {
+            key: config.backup.key.clone(),
+            outbound: config.outbound.clone(),
+            upload_notes: config.node.data_dir.join("backup-uploads"),
+            bucket: OnceCell::new(),
+        }
+    }
+
+    /// For files only.
+    pub fn with_key(key: Option<KeySource>) -> Self {
+        Self { key, ..Self::default() }
+    }
+
+    /// Reads the keys for encrypted backups, if any are configured.
+    pub(crate) fn keys(&self) -> io::Result<Option<Sealer>> {
+        let keys = self.key.as_ref().map(sealing_key::read).transpose();
+        let keys = keys.map_err(|why| io::Error::other(format!("cannot read the backup key: {why}")))?;
+        Ok(keys.map(|(newest, older)| Sealer::new(newest, &older)))
+    }
+
+    fn bucket(&self, name: &str) -> io::Result<&Bucket> {
+        if let Some(bucket) = self.bucket.get() {
+            return Ok(bucket);
+        }
+        let bucket = Bucket::open(name, &self.outbound, self.upload_notes.clone())?;
+        Ok(self.bucket.get_or_init(|| bucket))
+    }
+
+    pub(super) fn is_file(&self, at: &Location) -> io::Result<bool> {
+        match at {
+            Location::Path(path) => Ok(path.try_exists()? && !path.is_dir()),
+            Location::S3 { bucket, key } => Ok(!key.is_empty() && self.bucket(bucket)?.has(key)?),
+        }
+    }
+
+    pub(super) fn list(&self, directory: &Location) -> io::Result<Vec<String>> {
+        match directory {
+            Location::Path(path) => fs::read_dir(path)?.map(|it| Ok(it?.file_name().display().to_string())).collect(),
+            Location::S3 { bucket, key } => self.bucket(bucket)?.list(key),
+        }
+    }
+
+    pub(super) fn delete(&self, file: &Location) -> io::Result<()> {
+        match file {
+            Location::Path(path) => fs::remove_file(path),
+            Location::S3 { bucket, key } => self.bucket(bucket)?.delete(key),
+        }
+    }
+
+    pub(super) fn create(&self, file: &Location) -> io::Result<Box<dyn NewFile + '_>> {
+        if self.is_file(file)? {
+            return Err(io::Error::other("it exists already"));
+        }
+        Ok(match file {
+            Location::Path(path) => Box::new(LocalFile::create(path)?),
+            Location::S3 { bucket, key } => Box::new(self.bucket(bucket)?.create(key)),
+        })
+    }
+
+    /// The file's bytes, and its cluster if it is encrypted.
+    fn read(&self, file: &Location) -> io::Result<(Box<dyn Read + '_>, Option<ClusterId>)> {
+        let mut input: Box<dyn Read> = match file {
+            Location::Path(path) => Box::new(BufReader::new(File::open(path)?)),
+            Location::S3 { bucket, key } => Box::new(self.bucket(bucket)?.read(key)),
+        };
+        let label = read_up_to(&mut input, LABEL_BYTES)?;
+        let cluster = cluster_in(&label);
+        Ok((Box::new(Cursor::new(label).chain(input)), cluster))
+    }
+
+    /// The cluster that a backup was made of. Needs no key.
+    pub(super) fn cluster_of(&self, file: &Location) -> Result<ClusterId, BackupError> {
+        match self.read(file)? {
+            (_, Some(cluster)) => Ok(cluster),
+            (input, None) => Ok(Reader::open(input)?.about().cluster),
+        }
+    }
+
+    /// Opens a backup, which may be encrypted.
+    pub(crate) fn open(&self, file: &Location) -> Result<Reader<Box<dyn Read + '_>>, BackupError> {
+        let (mut input, label) = self.read(file)?;
+        if label.is_some() {
+            let missing = || io::Error::other("the backup is encrypted: name its key, as in --backup-key file:PATH");
+            input = Box::new(Decryptor::open(input, &self.keys()?.ok_or_else(missing)?)?);
+        }
+        Reader::open(input)
+    }
+}
+
+struct LocalFile {
+    out: BufWriter<File>,
+    incomplete: PathBuf,
+    path: PathBuf,
+}
+
+impl LocalFile {
+    fn create(path: &Path) -> io::Result<Self> {
+        delete_abandoned(folder_of(path));
+        let mut incomplete = path.as_os_str().to_owned();
+        // The process ID keeps two processes from writing to the same file.
+        incomplete.push(format!(".{}{INCOMPLETE}", std::process::id()));
+        let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&incomplete)?;
+        Ok(Self { out: BufWriter::new(file), incomplete: incomplete.into(), path: path.to_owned() })
+    }
+}
+
+impl Write for LocalFile {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.out.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.out.flush()
+    }
+}
+
+impl NewFile for LocalFile {
+    fn commit(mut self: Box<Self>) -> io::Result<u64> {
+        self.out.flush()?;
+        replace(&SystemDisk, self.out.get_ref(), &self.incomplete, &self.path, &[])?;
+        Ok(self.out.get_ref().metadata()?.len())
+    }
+}
+
+impl Drop for LocalFile {
+    fn drop(&mut self) {
+        // After a commit, there is no such file.
+        let _ = fs::remove_file(&self.incomplete);
+    }
+}
+
+fn delete_abandoned(folder: &Path) {
+    let is_ours = |name: &str| name.starts_with(PREFIX) && name.contains(".backup.") && name.ends_with(INCOMPLETE);
+    for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+        let age = entry.metadata().and_then(|about| about.modified()).ok().and_then(|at| at.elapsed().ok());
+        if entry.file_name().to_str().is_some_and(is_ours) && age.is_some_and(|age| age > ABANDONED) {
+            // If this fails, the new backup fails for the same reason and reports it.
+            let _ = fs::remove_file(entry.path());
+        }
+    }
+}
