@@ -190,6 +190,11 @@ impl ApiOptions {
         Ok(has_other_namespace || !context.endpoints.iter().all(|url| is_node_of(dev, url)))
     }
 
+    /// As with `--data-dir`.
+    pub(crate) fn of_node(data: &Path) -> Self {
+        Self { data_dir: Some(data.to_owned()), ..Self::default() }
+    }
+
     /// The options for one node of the `rookery dev` in this folder.
     pub(crate) fn at_dev_node(&self, grpc: &str) -> Self {
         Self {
@@ -293,6 +298,17 @@ impl Api {
         let endpoints = endpoints.iter().map(|url| endpoint(url, ca.as_deref()));
         let endpoints = endpoints.collect::<Result<_, _>>()?;
         Ok(Self { endpoints, bearer: Bearer(bearer), answered: options.answered.clone(), output: options.output })
+    }
+
+    /// The API of one node, whose certificate the CA `ca_pem` has signed.
+    pub(crate) fn at(url: &str, token: &str, ca_pem: &str) -> Result<Self, Failure> {
+        let bearer = Bearer(format!("Bearer {token}").parse().map_err(Failure::refused)?);
+        Ok(Self {
+            endpoints: vec![endpoint(url, Some(ca_pem))?],
+            bearer,
+            answered: Arc::default(),
+            output: Output::Table,
+        })
     }
 
     /// Makes a call at the first node that answers. Repeats it while the cluster has no leader or when an answer is

@@ -49,6 +49,8 @@ struct Cli {
 enum Command {
     /// Run a small cluster on this machine, to try Rookery out.
     Dev(dev::DevCommand),
+    /// Prepare a single node for production: its configuration, a cluster, a broker, a user and the console.
+    Setup(commands::setup::SetupCommand),
     /// Run a node.
     Serve(serve::ServeCommand),
     /// Tell the other nodes at once when a node's process ends; for a sidecar container.
@@ -56,6 +58,9 @@ enum Command {
     /// `serve` starts a watchdog by itself. In a container, that one ends together with the node, so run another beside
     /// the container, with the node's data directory and network.
     Watchdog(watchdog::WatchdogCommand),
+    /// Run a node in a pod of the Helm chart.
+    #[command(hide = true)]
+    Kubernetes(commands::kubernetes::KubernetesCommand),
     /// Manage accounts, which own namespaces.
     Account(WithApi<account::AccountCommand>),
     /// Show what each broker uses, now and for each day.
@@ -173,6 +178,8 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Command::Dev(command) => dev::run(command),
         Command::Serve(command) => serve::serve(&command),
         Command::Watchdog(command) => watchdog::run(command),
+        Command::Setup(command) => commands::setup::run(&command),
+        Command::Kubernetes(command) => commands::kubernetes::run(command),
         Command::Account(with) => account::run(&Api::find(&with.api)?, with.command),
         Command::Usage(with) => usage::run(&Api::find(&with.api)?, with.command),
         Command::Ceiling(with) => ceilings::run(&Api::find(&with.api)?, with.command),

@@ -68,7 +68,7 @@ pub fn free_address() -> SocketAddr {
 }
 
 /// Waits until so many more nodes may run. A test asks only once, because two that hold a part could wait for each other.
-async fn turn(nodes: u64) -> SemaphorePermit<'static> {
+pub async fn turn(nodes: u64) -> SemaphorePermit<'static> {
     NODES.acquire_many(nodes as u32).await.expect("is never closed")
 }
 

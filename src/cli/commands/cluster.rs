@@ -2,11 +2,10 @@
 
 mod backup;
 mod ca;
-mod drain;
+pub(super) mod drain;
 mod recover;
 mod remove;
 mod resources;
-mod service;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -32,7 +31,7 @@ use self::backup::BackupOptions;
 use self::drain::{DrainOptions, NodeChoice};
 use crate::cli::Failure;
 use crate::cli::args::{seconds, with_port};
-use crate::cli::commands::serve;
+use crate::cli::commands::{serve, service};
 use crate::cli::connect::{Api, ApiOptions, call, request_id};
 use crate::cli::output::{self, Output};
 use crate::cli::terminal::{Confirmation, during};
@@ -143,7 +142,8 @@ pub enum ClusterCommand {
     Backup(BackupOptions),
     /// Create a new cluster from a backup, on an empty node. Prints the same as `init`.
     Restore {
-        /// The file of the backup.
+        /// The backup: a file or s3://BUCKET/KEY. A directory or a prefix means its newest backup. An encrypted backup
+        /// needs --backup-key.
         file: PathBuf,
         #[command(flatten)]
         authority: RestoreFlags,
@@ -199,7 +199,10 @@ pub fn run(options: &ApiOptions, command: ClusterCommand) -> Result<(), Failure>
                      gets no vote and serves no clients until the others reach it by TCP.",
                 );
             }
-            output::done(options.output, &format!("joined as node {id}; start it with `{}`", start_command(&node)));
+            output::done(
+                options.output,
+                &format!("joined as node {id}; start it with `{}`", service::start_command(node.config.as_deref())),
+            );
             Ok(())
         }
         ClusterCommand::JoinToken { expiration, uses } => {
@@ -284,15 +287,6 @@ fn summed_up(contents: &Contents) -> String {
     )
 }
 
-fn start_command(node: &NodeSettings) -> String {
-    match &node.config {
-        Some(file) if service::runs(file) => service::START.to_owned(),
-        // Quoted, because the path may contain spaces.
-        Some(file) => format!("rookery serve --config '{}'", file.display()),
-        None => "rookery serve".to_owned(),
-    }
-}
-
 fn print_founded(output: Output, node: &NodeSettings, founded: &Founded, at: &str) {
     let expires = rfc3339(founded.join_token_expires);
     match output {
@@ -302,14 +296,13 @@ fn print_founded(output: Output, node: &NodeSettings, founded: &Founded, at: &st
         Output::Table => {
             output::print(&format!("API token (keep it, it is stored nowhere):\n  {}", founded.api_token));
             output::print(&format!("Join token, until {expires}:\n  {}", founded.join_token));
-            let start = start_command(node);
+            let start = service::start_command(node.config.as_deref());
             let is_service = start == service::START;
-            let as_user = if is_service { "runuser -u rookery -- " } else { "" };
             output::print(&format!("Now start this node, with the same configuration:\n  {start}"));
             output::print("Then let each other machine join, with its own configuration in FILE:");
             // A variable, because other users of the machine can see the arguments of processes.
             output::print(&format!(
-                "  ROOKERY_JOIN_TOKEN={} {as_user}rookery cluster join {at} --config FILE",
+                "  ROOKERY_JOIN_TOKEN={} rookery cluster join {at} --config FILE",
                 founded.join_token
             ));
             output::print(&format!("  {}", if is_service { service::START } else { "rookery serve --config FILE" }));
@@ -355,7 +348,8 @@ fn summary(reply: &StatusReply) -> String {
     let problems = problems.iter().map(|problem| format!("  {}", plain(problem)));
     let warnings = reply.warnings.iter().map(|warning| format!("warning: {}", plain(warning)));
     let bears = (!reply.bears.is_empty()).then(|| format!("tolerates the loss of: {}", plain(&reply.bears)));
-    std::iter::once(first).chain(problems).chain(bears).chain(warnings).collect::<Vec<_>>().join("\n")
+    let backup = reply.backups.as_ref().map(backup::status_line);
+    std::iter::once(first).chain(problems).chain(bears).chain(backup).chain(warnings).collect::<Vec<_>>().join("\n")
 }
 
 /// Prints a row for each node that measured, with a column for each node that it measured.

@@ -36,6 +36,7 @@ fn check(file: &Path) -> Result<(), Failure> {
     rookery_net::pki::install_crypto();
     let explained = Config::explain(Some(file), std::env::vars_os(), &Flags::default());
     let (config, given) = explained.map_err(Failure::usage)?;
+    super::service::become_owner(&config.node.data_dir)?;
     let mistakes = config_check::mistakes(&config, SystemClock.wall());
     if let Some((last, others)) = mistakes.split_last() {
         others.iter().for_each(|mistake| tell(&format!("rookery: {}: {mistake}", file.display())));

@@ -61,7 +61,7 @@ pub fn run(command: &HealthCommand) -> Result<(), Failure> {
     outcome.map(|line| print(&line))
 }
 
-fn check(at: &str, path: &str) -> Result<String, Failure> {
+pub(super) fn check(at: &str, path: &str) -> Result<String, Failure> {
     let answer = ask(at, path).map_err(|error| {
         Failure::unreachable(format!("no response from {at}: {error}"))
             .hint("check that the node runs and listens on this address (`api.http`)")

@@ -27,7 +27,7 @@ const CONTROL_THREADS: usize = 2;
 /// tenants' hooks.
 const FILES_BESIDE: u64 = 2048;
 
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub(crate) struct ServeCommand {
     /// The node's configuration file (TOML).
     #[arg(long, value_name = "FILE")]
@@ -42,8 +42,19 @@ pub(crate) struct ServeCommand {
     dev_regions: Option<PathBuf>,
 }
 
+impl ServeCommand {
+    pub(super) fn with_config(config: Option<PathBuf>) -> Self {
+        Self { config, ..Self::default() }
+    }
+}
+
 /// Runs a node until SIGINT or SIGTERM.
 pub(crate) fn serve(command: &ServeCommand) -> Result<(), Failure> {
+    serve_with(command, &failure)
+}
+
+/// As [`serve`]. `failed` handles the error with which the node has stopped.
+pub(super) fn serve_with(command: &ServeCommand, failed: &dyn Fn(NodeError) -> Failure) -> Result<(), Failure> {
     let runtime = control_plane()?;
     outlive_hangups(&runtime)?;
     let mut config = load(command.config.as_deref(), &command.settings)?;
@@ -78,7 +89,7 @@ pub(crate) fn serve(command: &ServeCommand) -> Result<(), Failure> {
     let running = watchdog.as_ref().map(|watchdog| watchdog.running);
     let served = runtime.block_on(async {
         let stop = stop_signal()?;
-        node::serve(config, net, running, Box::pin(stop)).await.map_err(failure)
+        node::serve(config, net, running, Box::pin(stop)).await.map_err(failed)
     });
     // The remaining tasks have been told to stop. Blocking work on files is not awaited.
     runtime.shutdown_background();
@@ -149,8 +160,11 @@ pub(crate) fn join(file: Option<&Path>, settings: &Flags, at: &str, token: &str)
     joined.map_err(failure)
 }
 
+/// Reads the configuration for a command that writes to the data folder.
 fn load(file: Option<&Path>, settings: &Flags) -> Result<Config, Failure> {
-    Config::load(file, std::env::vars_os(), settings).map_err(Failure::usage)
+    let config = Config::load(file, std::env::vars_os(), settings).map_err(Failure::usage)?;
+    super::service::become_owner(&config.node.data_dir)?;
+    Ok(config)
 }
 
 pub(crate) fn control_plane() -> Result<tokio::runtime::Runtime, Failure> {

@@ -11,9 +11,8 @@ use crate::harness::{PROGRAM, Talker, blocks, folder, free_address, output, spli
 
 /// Stand-ins for the programs that need root or a public host name.
 const SYSTEM: &str = r#"
-runuser() { shift 3; "$@"; }
 systemctl() { rookery serve --config etc/rookery.toml > node.log 2>&1 & trap "kill $!; wait" EXIT; }
-certbot() { shift $(($# - 1)); RENEWED_LINEAGE=. "$1"; }
+certbot() { shift $(($# - 1)); RENEWED_LINEAGE=. sh "$1"; }
 "#;
 
 /// A directory that looks like a checkout in which `cargo run -- dev` runs.
@@ -75,7 +74,7 @@ async fn the_first_program_switches_its_lamp() {
 }
 
 #[tokio::test]
-#[ignore = "interop: needs openssl"]
+#[ignore = "cluster: starts real nodes"]
 async fn one_node_in_production_serves_its_user() {
     let page = include_str!("../../../docs/operations/single-node.md");
     let machine = folder();
@@ -84,11 +83,17 @@ async fn one_node_in_production_serves_its_user() {
     fs::write(machine.join("fullchain.pem"), issued.cert.pem()).unwrap();
     fs::write(machine.join("privkey.pem"), issued.signing_key.serialize_pem()).unwrap();
     let mqtts = free_address();
-    let steps = blocks(page, "sh")
-        .concat()
-        .replace("/etc/rookery", "etc")
-        .replace("/var/lib/rookery", "data")
-        .replace("-g rookery", "")
+    let local = |text: &str| text.replace("/etc/rookery", "etc").replace("/var/lib/rookery", "data");
+    let hook = include_str!("../../../deploy/debian/copy-certificate").replace("-g rookery", "");
+    fs::write(machine.join("copy-certificate"), local(&hook)).unwrap();
+    fs::write(machine.join("etc/rookery.toml"), local(include_str!("../../../deploy/debian/rookery.toml"))).unwrap();
+    assert_eq!(blocks(page, "sh")[0].lines().count(), 3);
+    // The broker refuses this user, so the first setup fails at its last step. It must leave nothing in the way.
+    let failing = "rookery setup other.example.com --user '' && exit 1\n";
+    let save_password = "awk '$1 == \"password\" { print $2 }' printed > app.password\n";
+    let steps = local(&format!("{failing}{}", blocks(page, "sh").join(save_password)))
+        .replace("/usr/share/rookery", ".")
+        .replace("rookery setup", "rookery setup > printed --config etc/rookery.toml")
         .replace("mqtts://mqtt.example.com", &format!("mqtts://localhost:{} --ca fullchain.pem", mqtts.port()));
 
     let mut shell = shell(&machine, &format!("{SYSTEM}{steps}"));
@@ -97,6 +102,6 @@ async fn one_node_in_production_serves_its_user() {
         shell.env(format!("ROOKERY_{setting}"), free_address().to_string());
     }
     let printed = output(&mut shell).await;
-    assert!(printed.contains(blocks(page, "text")[0].lines().last().unwrap()), "{printed}");
+    assert!(printed.contains(blocks(page, "text")[1].lines().last().unwrap()), "{printed}");
     fs::remove_dir_all(machine).unwrap();
 }

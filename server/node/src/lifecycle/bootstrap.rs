@@ -115,7 +115,7 @@ fn found(
 }
 
 /// Refuses the data folder of a node, and one with leftover data.
-fn no_member(data: &Path) -> Result<(), NodeError> {
+pub(super) fn no_member(data: &Path) -> Result<(), NodeError> {
     match NodeFiles::load(data).map_err(NodeError::Files)? {
         Some(_) => Err(NodeError::Member(data.to_owned())),
         None => restore::must_be_empty(data),

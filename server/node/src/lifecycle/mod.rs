@@ -5,6 +5,7 @@ pub(crate) mod authority;
 pub(crate) mod backup;
 pub mod bootstrap;
 pub mod config_check;
+pub mod discard;
 mod error;
 pub mod founding;
 mod incarnations;

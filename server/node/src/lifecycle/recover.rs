@@ -35,7 +35,7 @@ pub(super) const BACKUP: &str = "recovery.backup";
 const ASIDE: &str = "before-recovery-";
 /// All files and folders of a node. They are moved in this order. The first one makes the folder a node's, so a
 /// half-moved folder cannot be started.
-const DATA: [&str; 15] = [
+pub(super) const DATA: [&str; 15] = [
     "node.json",
     "founding.json",
     "restored",

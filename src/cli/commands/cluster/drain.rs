@@ -39,6 +39,13 @@ pub struct DrainOptions {
     timeout: Option<Duration>,
 }
 
+impl DrainOptions {
+    /// The drain of this machine's node before it stops.
+    pub fn before_stop(timeout: Duration) -> Self {
+        Self { node: NodeChoice { node: None }, rate: None, until_restart: true, timeout: Some(timeout) }
+    }
+}
+
 impl NodeChoice {
     fn find(self, options: &ApiOptions) -> Result<String, Failure> {
         if let Some(node) = self.node {
