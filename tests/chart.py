@@ -49,24 +49,62 @@ def nodes_get_credentials():
     assert {"name": "AWS_CA_BUNDLE", "value": f"{folder}/ca.crt"} in node["env"]
 
 
+def options_reach_their_objects():
+    values = {
+        "autoscaling": {"enabled": True},
+        "topology": {"fromNodes": True, "zones": "required"},
+        "console": {"enabled": True, "service": {"type": "LoadBalancer", "loadBalancerSourceRanges": ["10.0.0.0/8"]}},
+        "service": {"type": "LoadBalancer", "externalTrafficPolicy": "Local"},
+        "backup": {"to": "/backups", "claim": "shared", "keep": 0, "keySecret": "key"},
+        "restore": {"from": "s3://lake/old"},
+        "resources": {"limits": {"memory": "8Gi"}},
+        "podLabels": {"team": "iot"},
+        "podAnnotations": {"prometheus.io/scrape": "false"},
+        "extraEnv": [{"name": "AWS_REGION", "value": "eu-west-1"}],
+        "extraEnvFrom": [{"configMapRef": {"name": "more"}}],
+        "extraVolumes": [{"name": "more", "emptyDir": {}}],
+        "extraVolumeMounts": [{"name": "more", "mountPath": "/more"}],
+    }
+    assert not refused(values)
+    objects = render(values)
+    nodes = objects["StatefulSet", "rookery"]["spec"]
+    assert nodes["replicas"] == objects["HorizontalPodAutoscaler", "rookery"]["spec"]["minReplicas"] == 3
+    assert objects["Service", "rookery"]["spec"]["externalTrafficPolicy"] == "Local"
+    assert objects["Service", "rookery-console"]["spec"]["loadBalancerSourceRanges"] == ["10.0.0.0/8"]
+    metadata, pod = nodes["template"]["metadata"], nodes["template"]["spec"]
+    assert metadata["labels"]["team"] == "iot" and metadata["annotations"]["prometheus.io/scrape"] == "false"
+    assert pod["topologySpreadConstraints"][0]["whenUnsatisfiable"] == "DoNotSchedule"
+    assert "--restore=s3://lake/old" in pod["initContainers"][0]["args"]
+    for container in pod["initContainers"][0], pod["containers"][0]:
+        variables = {each["name"]: each.get("value") for each in container["env"]}
+        assert variables["ROOKERY_BACKUP_KEEP"] == "0" and {"BACKUP_KEY", "AWS_REGION"} <= variables.keys()
+        assert container["resources"]["limits"] == {"memory": "8Gi"}
+        mounts = {each["name"] for each in container["volumeMounts"]} - {"data"}
+        assert {"more", "backups", "topology"} <= mounts <= {each["name"] for each in pod["volumes"]}
+
+
 def main():
     assert not helm.lint(CHART)["errors"]
 
     objects = render({})
-    nodes, scripts = objects["StatefulSet", "rookery"]["spec"], objects["ConfigMap", "rookery"]["data"]
+    nodes = objects["StatefulSet", "rookery"]["spec"]
     pod = nodes["template"]["spec"]
     assert nodes["replicas"] == 3 and nodes["updateStrategy"]["type"] == "RollingUpdate"
     assert pod["containers"][0]["readinessProbe"]["httpGet"]["path"] == "/readyz"
     (rule,) = pod["affinity"]["podAntiAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]
     assert rule["topologyKey"] == "kubernetes.io/hostname"
     assert rule["labelSelector"]["matchLabels"].items() <= nodes["template"]["metadata"]["labels"].items()
-    # stop.sh may wait for other nodes before it stops this one, and leaves it a minute to end.
-    _, script, seconds, service = pod["containers"][0]["lifecycle"]["preStop"]["exec"]["command"]
-    assert pod["terminationGracePeriodSeconds"] - int(seconds) == 60 and service == "rookery-ready.mqtt.svc"
+    hook = pod["containers"][0]["lifecycle"]["preStop"]["exec"]["command"]
+    assert f"--grace-period={pod['terminationGracePeriodSeconds']}s" in hook
+    assert "--ready-pods=rookery-ready.mqtt.svc" in hook
+    assert pod["containers"][0]["resources"]["limits"] == {"memory": "2Gi"}
+    # An upgrade must not overwrite what the nodes have stored there.
+    assert "data" not in objects["Secret", "rookery-cluster"]
+    assert all(rule["resourceNames"] for rule in objects["Role", "rookery"]["rules"])
+    resized = render({"nodes": 6, "storage": {"growTo": "1Ti"}})["StatefulSet", "rookery"]["spec"]
+    assert resized == nodes | {"replicas": 6}, "no pod restarts"
     # The name of the service must be gone when all nodes are to stop.
     assert "publishNotReadyAddresses" not in objects["Service", "rookery-ready"]["spec"]
-    mounts = {each["mountPath"]: each["name"] for each in pod["containers"][0]["volumeMounts"]}
-    assert mounts[str(pathlib.PurePath(script).parent)] == "member" and scripts["stop.sh"].startswith("#!/bin/sh\n")
     # Kubernetes sets variables named after services. A node would refuse them as unknown settings.
     assert pod["enableServiceLinks"] is False
 
@@ -85,13 +123,12 @@ def main():
     variables = {each["name"]: each.get("value") for each in variables}
     assert variables["ROOKERY_LIMITS_CONNECTIONS"] == "5000000"
     assert variables["ROOKERY_NODE_DOMAIN"] == "mqtt.example.com"
-    names = objects["ConfigMap", "rookery"]["data"]["nodes"].split()
-    assert names[4] == "rookery-4.rookery-nodes.mqtt.svc" and len(names) == 5
     assert variables["ROOKERY_CLUSTER_ADVERTISE"] == "$(ROOKERY_NODE_NAME).rookery-nodes.mqtt.svc:7946"
 
     for wrong in [{"nodes": "3"}, {"node": 3}, {"settings": {"limit.connections": 1}}]:
         assert refused(wrong), wrong
     nodes_get_credentials()
+    options_reach_their_objects()
     print("the chart is good")
 
 

@@ -1,57 +1,47 @@
 {{- $name := include "rookery.name" . -}}
-{{- /* Kubernetes ends all surplus pods at once: sessions with two of their three replicas there would have no majority. */ -}}
-{{- $runs := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "spec" "replicas" 0 | int -}}
-{{- if gt $runs (add .Values.nodes 1 | int) -}}
-{{- fail (printf "%d nodes run: lower `nodes` by one at a time, and remove the node from the cluster first (docs/operations/kubernetes.md)" $runs) -}}
-{{- end -}}
 {{- $image := printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) -}}
-{{- /* `helm upgrade --reuse-values` from an earlier chart has no such section. */ -}}
+{{- /* `helm upgrade --reuse-values` from an earlier chart lacks the newer values. */ -}}
 {{- $s3 := .Values.s3 | default dict -}}
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  name: {{ $name }}
-  labels: {{- include "rookery.labels" . | nindent 4 }}
-data:
-  # Here and not in the pods, which would all start again when nodes are added.
-  nodes: |
-    {{- range $i := until (int .Values.nodes) }}
-    {{ $name }}-{{ $i }}.{{ $name }}-nodes.{{ $.Release.Namespace }}.svc
-    {{- end }}
-  {{- range $script := list "member.sh" "stop.sh" }}
-  {{ $script }}: |
-    {{- $.Files.Get (printf "files/%s" $script) | trim | nindent 4 }}
-  {{- end }}
----
+{{- $backup := .Values.backup | default dict -}}
+{{- $topology := (.Values.topology).fromNodes -}}
+{{- $grace := .Values.terminationGracePeriodSeconds | default 3600 | int -}}
+{{- $replicas := .Values.nodes -}}
+{{- /* Without the field, Kubernetes would shrink the cluster to one node when the autoscaler is enabled. */ -}}
+{{- if (.Values.autoscaling).enabled -}}
+{{- $replicas = lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "spec" "replicas" .Values.nodes -}}
+{{- end -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $name }}
   labels: {{- include "rookery.labels" . | nindent 4 }}
+  {{- with .Values.storage.growTo }}
+  annotations:
+    rookery/volume-size: {{ quote . }}
+  {{- end }}
 spec:
   serviceName: {{ $name }}-nodes
-  replicas: {{ .Values.nodes }}
+  replicas: {{ $replicas }}
   # After all nodes were down, none serves before most of them run: they must not wait for each other.
   podManagementPolicy: Parallel
-  # One node at a time. With the policy above, Kubernetes does not look whether the others are well: stop.sh does.
+  # One node at a time. With the policy above, Kubernetes does not look whether the others are healthy: the preStop hook does.
   updateStrategy: {type: RollingUpdate}
   selector:
     matchLabels: {{- include "rookery.selector" . | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "rookery.selector" . | nindent 8 }}
-      annotations:
-        prometheus.io/scrape: "true"
-        prometheus.io/port: "7948"
+      labels: {{- merge (include "rookery.selector" . | fromYaml) (.Values.podLabels | default dict) | toYaml | nindent 8 }}
+      {{- $scrape := dict "prometheus.io/scrape" "true" "prometheus.io/port" "7948" }}
+      annotations: {{- mergeOverwrite $scrape (.Values.podAnnotations | default dict) | toYaml | nindent 8 }}
     spec:
       # The variables that Kubernetes makes of services' names would be taken for settings.
       enableServiceLinks: false
-      automountServiceAccountToken: false
-      {{- with .Values.serviceAccountName }}
-      serviceAccountName: {{ quote . }}
+      automountServiceAccountToken: true
+      serviceAccountName: {{ .Values.serviceAccountName | default $name | quote }}
+      {{- with .Values.priorityClassName }}
+      priorityClassName: {{ quote . }}
       {{- end }}
-      # A node stops within a minute. The rest is for stop.sh, which may wait for other nodes, and drains this one.
-      terminationGracePeriodSeconds: 3600
+      terminationGracePeriodSeconds: {{ $grace }}
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001
@@ -80,7 +70,7 @@ spec:
       topologySpreadConstraints:
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
-          whenUnsatisfiable: ScheduleAnyway
+          whenUnsatisfiable: {{ eq ((.Values.topology).zones | default "") "required" | ternary "DoNotSchedule" "ScheduleAnyway" }}
           labelSelector:
             matchLabels: {{- include "rookery.selector" . | nindent 14 }}
       {{- with .Values.nodeSelector }}
@@ -93,33 +83,25 @@ spec:
         - name: member
           image: {{ $image }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
-          command: [/bin/sh, /etc/rookery/member/member.sh]
-          env:
-            {{- include "rookery.environment" . | nindent 12 }}
-            - name: SECRET
-              value: {{ include "rookery.joinSecret" . }}
-          securityContext: {{- include "rookery.security" . | nindent 12 }}
-          volumeMounts:
-            - {name: data, mountPath: /var/lib/rookery}
-            - {name: member, mountPath: /etc/rookery/member}
-            - {name: join, mountPath: /etc/rookery/join}
-            {{- if .Values.tls.secret }}
-            - {name: tls, mountPath: /etc/rookery/tls}
+          args:
+            - kubernetes
+            - prepare
+            - --old-join-token=/etc/rookery/join/token
+            {{- with (.Values.restore).from }}
+            - {{ printf "--restore=%s" . | quote }}
             {{- end }}
+            {{- if $topology }}
+            - --topology-of=$(KUBERNETES_NODE)
+            - --topology-file=/run/rookery/topology.toml
+            {{- end }}
+          {{- include "rookery.container" . | nindent 10 }}
+            - {name: join, mountPath: /etc/rookery/join}
       containers:
         - name: rookery
           image: {{ $image }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
-          args: [serve]
-          env:
-            {{- include "rookery.environment" . | nindent 12 }}
-            {{- if $s3.caSecret }}
-            - {name: AWS_CA_BUNDLE, value: /etc/rookery/s3/ca.crt}
-            {{- end }}
-          {{- with $s3.secret }}
-          envFrom:
-            - secretRef: {name: {{ quote . }}}
-          {{- end }}
+          args: [kubernetes, serve{{ if $topology }}, --config=/run/rookery/topology.toml{{ end }}]
+          {{- include "rookery.container" . | nindent 10 }}
           ports:
             - {name: peers, containerPort: 7946}
             - {name: admin, containerPort: 7947}
@@ -127,11 +109,19 @@ spec:
           lifecycle:
             preStop:
               exec:
-                command: [/bin/sh, /etc/rookery/member/stop.sh, "3540", {{ $name }}-ready.{{ .Release.Namespace }}.svc]
+                command:
+                  - rookery
+                  - kubernetes
+                  - stop
+                  - --grace-period={{ $grace }}s
+                  - --ready-pods={{ $name }}-ready.{{ .Release.Namespace }}.svc
+                  # The log of a container is what its first process writes.
+                  - --log=/proc/1/fd/2
           # Serving clients is what a rolling update waits for.
           readinessProbe:
             httpGet: {path: /readyz, port: http}
             periodSeconds: 5
+            timeoutSeconds: 3
             failureThreshold: 2
           # A node that waits for others is well. One that does not answer at all for minutes is started again.
           startupProbe:
@@ -145,17 +135,6 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 9
             terminationGracePeriodSeconds: 60
-          securityContext: {{- include "rookery.security" . | nindent 12 }}
-          resources: {{- toYaml .Values.resources | nindent 12 }}
-          volumeMounts:
-            - {name: data, mountPath: /var/lib/rookery}
-            - {name: member, mountPath: /etc/rookery/member}
-            {{- if .Values.tls.secret }}
-            - {name: tls, mountPath: /etc/rookery/tls}
-            {{- end }}
-            {{- if $s3.caSecret }}
-            - {name: s3, mountPath: /etc/rookery/s3}
-            {{- end }}
         # All processes of a container end with the node, so its watchdog needs a container of its own.
         - name: watchdog
           image: {{ $image }}
@@ -168,8 +147,16 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /var/lib/rookery, readOnly: true}
       volumes:
-        - name: member
-          configMap: {name: {{ $name }}}
+        {{- if $topology }}
+        - {name: topology, emptyDir: {}}
+        {{- end }}
+        {{- with $backup.claim }}
+        - name: backups
+          persistentVolumeClaim: {claimName: {{ quote . }}}
+        {{- end }}
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
         - name: join
           secret: {secretName: {{ include "rookery.joinSecret" . }}, optional: true}
         {{- if .Values.tls.secret }}

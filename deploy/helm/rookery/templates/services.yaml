@@ -8,7 +8,7 @@ metadata:
   annotations: {{- toYaml . | nindent 4 }}
   {{- end }}
 spec:
-  type: {{ .Values.service.type }}
+  {{- include "rookery.exposure" .Values.service | nindent 2 }}
   selector: {{- include "rookery.selector" . | nindent 4 }}
   ports:
     {{- range $name, $port := .Values.service.ports }}
@@ -31,7 +31,7 @@ spec:
     - {name: admin, port: 7947}
     - {name: http, port: 7948}
 ---
-# Has an address in DNS while any node is ready and is not to stop, for stop.sh.
+# Has an address in DNS while any node is ready and is not to stop, for the preStop hook.
 apiVersion: v1
 kind: Service
 metadata:
@@ -42,3 +42,21 @@ spec:
   selector: {{- include "rookery.selector" . | nindent 4 }}
   ports:
     - {name: http, port: 7948}
+{{- if (.Values.console).enabled }}
+---
+# The console and both administration APIs.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "rookery.name" . }}-console
+  labels: {{- include "rookery.labels" . | nindent 4 }}
+  {{- with (.Values.console.service).annotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
+spec:
+  {{- include "rookery.exposure" (.Values.console.service | default dict) | nindent 2 }}
+  selector: {{- include "rookery.selector" . | nindent 4 }}
+  ports:
+    - {name: https, port: 7949}
+    - {name: admin, port: 7947}
+{{- end }}
