@@ -10,6 +10,7 @@ import os
 import secrets
 import shutil
 import signal
+import socket
 import ssl
 import subprocess
 import sys
@@ -146,12 +147,19 @@ def install() -> None:
     trust = ssl.create_default_context(cafile=CA)
     with urllib.request.urlopen("https://localhost:7949/console/", context=trust) as page:
         assert b"<html" in page.read()
+    trust.wrap_socket(socket.create_connection(("localhost", 8883)), server_hostname="rookery.default.svc").close()
 
 
 def scale() -> None:
     first = healthy(3)
     with load("scale"):
         helm("upgrade", "--set nodes=6")
+        healthy(6)
+        # A shrink that is taken back leaves pods that terminate together.
+        run("kubectl scale statefulset/rookery --replicas 3")
+        until("pods terminate", lambda: "deletionTimestamp" in items("pods")[3]["metadata"])
+        run("kubectl scale statefulset/rookery --replicas 6")
+        until("they have returned", lambda: all("deletionTimestamp" not in pod["metadata"] for pod in items("pods")))
         healthy(6)
         run("kubectl scale statefulset/rookery --replicas 3")
         assert healthy(3) == first

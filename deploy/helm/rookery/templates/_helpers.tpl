@@ -25,9 +25,20 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{/* The settings of a node, as variables. The user's own win. */}}
 {{- define "rookery.environment" -}}
 {{- $nodes := printf "%s-nodes.%s.svc" (include "rookery.name" .) .Release.Namespace -}}
+{{- $names := list -}}
+{{- range $service := list (include "rookery.name" .) (printf "%s-console" (include "rookery.name" .)) -}}
+{{- $qualified := printf "%s.%s" $service $.Release.Namespace -}}
+{{- range $name := list $service $qualified (printf "%s.svc" $qualified) (printf "%s.svc.cluster.local" $qualified) -}}
+{{- /* Names inside the domain belong to brokers. */ -}}
+{{- if not (hasSuffix (printf ".%s" $.Values.domain) $name) -}}
+{{- $names = append $names $name -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
 {{- $settings := dict
   "node.data_dir" "/var/lib/rookery"
   "node.domain" .Values.domain
+  "node.names" (join "," $names)
   "cluster.advertise" (printf "$(ROOKERY_NODE_NAME).%s:7946" $nodes)
   "cluster.rebalance_rate" (.Values.rebalanceRate | default 0)
   "api.grpc" "0.0.0.0:7947"

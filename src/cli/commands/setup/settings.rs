@@ -19,6 +19,10 @@ pub(super) fn added(command: &SetupCommand, text: &str) -> Result<String, Failur
             wanted.push(("listeners", key, file.display().to_string().into()));
         }
     }
+    if command.tls_cert.is_some() {
+        // Browsers need it even if the host is also that of `cluster.advertise`.
+        wanted.push(("api", "prefer_certificate", "operator".into()));
+    }
     if given("api", "rest").is_none() {
         wanted.push(("api", "rest", "0.0.0.0:7949".into()));
     }
