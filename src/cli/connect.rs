@@ -301,14 +301,9 @@ impl Api {
     }
 
     /// The API of one node, whose certificate the CA `ca_pem` has signed.
-    pub(crate) fn at(url: &str, token: &str, ca_pem: &str) -> Result<Self, Failure> {
-        let bearer = Bearer(format!("Bearer {token}").parse().map_err(Failure::refused)?);
-        Ok(Self {
-            endpoints: vec![endpoint(url, Some(ca_pem))?],
-            bearer,
-            answered: Arc::default(),
-            output: Output::Table,
-        })
+    pub(crate) fn of_node(url: &str, token: &str, ca_pem: &str) -> Result<Self, Failure> {
+        let target = Target { endpoints: vec![url.to_owned()], token: Token::Text(token.to_owned()), ca: None };
+        Self::at(target, Some(ca_pem.to_owned()), &ApiOptions::default())
     }
 
     /// Makes a call at the first node that answers. Repeats it while the cluster has no leader or when an answer is

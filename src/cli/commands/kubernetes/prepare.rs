@@ -108,7 +108,7 @@ fn create(pod: &Pod, backup: Option<&Path>) -> Result<(), Failure> {
 }
 
 fn join(pod: &Pod, access: &Access) -> Result<(), Failure> {
-    let api = Api::at(&access.api, &access.token, &access.ca_pem)?;
+    let api = Api::of_node(&access.api, &access.token, &access.ca_pem)?;
     let members = call!(api, ClusterClient.members(MembersRequest::default())).map_err(|failure| {
         let secret = access::secret_name(pod);
         failure.hint(format!("if all volumes were deleted, uninstall the chart and delete the secret {secret}"))
