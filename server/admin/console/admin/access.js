@@ -194,6 +194,9 @@ export function tokensPage({ signal }) {
     about: "They open this console, the command line, gRPC and REST. MQTT clients need credentials instead.",
     tools: action("New API token", "createToken", {
       title: "Create an API token",
+      about: me?.session
+        ? "It ends with your session. For a lasting one, run the command with `--data-dir` on a node."
+        : "",
       request: {},
       command: { verb: "token create" },
       fields: [

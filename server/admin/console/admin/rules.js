@@ -77,11 +77,18 @@ export function accessRules({ scope, signal }) {
       title: "Change the access rules",
       request: scope,
       command: inNamespace(scope, "broker access", [scope.broker]),
-      fields: [{ name: "forbidden", current: access.forbidden }, switchField("share_sessions", access.share_sessions)],
+      fields: [
+        { name: "forbidden", current: access.forbidden },
+        switchField("share_sessions", access.share_sessions),
+        { name: "password_rounds", current: access.password_rounds },
+        switchField("upgrade_hashes", access.upgrade_hashes),
+      ],
     });
     const rules = facts({
       "Forbidden topics": access.forbidden,
       "Users share sessions": access.share_sessions ? "yes" : "no",
+      "Password rounds": access.password_rounds,
+      "Weak hashes are upgraded": access.upgrade_hashes ? "yes" : "no",
     });
     return card(
       "Access rules",

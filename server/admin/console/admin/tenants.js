@@ -5,7 +5,7 @@ import { h } from "../dom.js";
 import { duration, time } from "../format.js";
 import { inNamespace } from "../forms/command.js";
 import { action } from "../forms/dialog.js";
-import { href, me } from "../session.js";
+import { coversNamespace, href, me } from "../session.js";
 import { badge, mono } from "../widgets.js";
 import { durationField, listCard } from "./resource.js";
 
@@ -57,21 +57,26 @@ export function brokersPage({ scope, signal }) {
   return listCard(signal, {
     title: `Brokers in ${scope.namespace}`,
     about: "Each broker has its own topics, credentials and limits.",
-    tools: action("New broker", "createBroker", {
-      title: "Create a broker",
-      request: scope,
-      command: inNamespace(scope, "broker create"),
-      fields: [
-        "name",
-        "description",
-        durationField("expiration", "Lifetime of credentials", "Empty: they do not expire."),
-        "home",
-        "survive",
-        "cut_off",
-      ],
-    }),
+    tools:
+      coversNamespace() &&
+      action("New broker", "createBroker", {
+        title: "Create a broker",
+        request: scope,
+        command: inNamespace(scope, "broker create"),
+        fields: [
+          "name",
+          "description",
+          durationField("expiration", "Lifetime of credentials", "Empty: they do not expire."),
+          "home",
+          "survive",
+          "cut_off",
+        ],
+      }),
     async load(page) {
-      const [brokers, hubs] = await Promise.all([call("listBrokers", { ...scope, ...page }), call("listHubs", scope)]);
+      const [brokers, hubs] = await Promise.all([
+        call("listBrokers", { ...scope, ...page }),
+        coversNamespace() ? call("listHubs", scope) : [],
+      ]);
       return brokers.map((it) => ({ ...it, hub: hubs.find((hub) => hub.broker === it.name) }));
     },
     cells: ({ name, description, endpoint, home, expiration, hub }) => ({
@@ -95,6 +100,7 @@ export function brokersPage({ scope, signal }) {
           ],
         }),
         !hub &&
+          coversNamespace() &&
           action("Rename", "updateBroker", {
             title: `Rename the broker ${name}`,
             about: "Its former host name keeps working.",
@@ -104,6 +110,7 @@ export function brokersPage({ scope, signal }) {
             done: (renamed) => location.assign(href("brokers", { broker: renamed.name })),
           }),
         !hub &&
+          coversNamespace() &&
           action("Delete", "deleteBroker", {
             title: `Delete the broker ${name}`,
             warning:
