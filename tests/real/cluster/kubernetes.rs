@@ -19,10 +19,11 @@ use tokio::process::{Child, Command};
 use tokio::task::JoinSet;
 
 use crate::dev::until;
+use crate::features::ingest::post;
 use crate::harness::{PROGRAM, Talker, folder, free_address, next_message, output, run, turn};
 
 const PODS: usize = 4;
-const PORTS: [&str; 4] = ["LISTENERS_MQTT", "CLUSTER_LISTEN", "API_GRPC", "API_HTTP"];
+const PORTS: [&str; 5] = ["LISTENERS_MQTT", "API_REST", "CLUSTER_LISTEN", "API_GRPC", "API_HTTP"];
 
 #[derive(Default)]
 struct Objects {
@@ -87,11 +88,7 @@ impl Release {
         command.args(["kubernetes", "--api-server", &format!("http://{}", self.api), "--service-account"]);
         command.arg(&self.folder).args(step.split(' ')).env_clear().kill_on_drop(true);
         command.env("ROOKERY_NODE_NAME", format!("mqtt-{pod}")).env("ROOKERY_NODE_DATA_DIR", self.volume(pod));
-        command.envs([
-            ("ROOKERY_LISTENERS_MQTTS", "off"),
-            ("ROOKERY_LISTENERS_WSS", "off"),
-            ("ROOKERY_API_REST", "off"),
-        ]);
+        command.envs([("ROOKERY_LISTENERS_MQTTS", "off"), ("ROOKERY_LISTENERS_WSS", "off")]);
         command.envs([("ROOKERY_CLUSTER_SHARDS", "2"), ("ROOKERY_LISTENERS_DEFAULT_BROKER", "main.prod")]);
         command
             .envs(PORTS.iter().zip(self.addresses[pod]).map(|(name, at)| (format!("ROOKERY_{name}"), at.to_string())));
@@ -185,17 +182,27 @@ async fn members_follow_the_replicas_and_a_restart_is_no_shrink() {
     pods[0] = release.start(0).await;
     assert_eq!(release.healthy(4).await, [2, 3, 4, 5]);
 
-    // One surplus pod runs, and one has crashed.
-    release.scale(Some(2));
-    Talker::start_reading_errors(&mut release.pre_stop(2)).line("it is being removed").await;
-    pods[3].kill().await.unwrap();
-    release.healthy(2).await;
-    assert_eq!(pods[2].wait().await.unwrap().code(), Some(5));
+    // A file in place of its destination keeps an ingest's frame on the third pod.
+    let lake = release.folder.join("lake");
+    fs::write(&lake, "").unwrap();
+    let ingest = output(release.admin("ingest create readings --broker main").arg("--destination").arg(&lake)).await;
+    let ingest: Value = serde_json::from_str(&ingest).unwrap();
+    assert_eq!(post(&release.addresses[2][1].to_string(), ingest["api_key"].as_str().unwrap(), "frame").await, 202);
 
-    // Its volume still has the removed node.
+    // One surplus pod has crashed, and one runs.
+    pods[2].kill().await.unwrap();
+    release.scale(Some(2));
+    Talker::start_reading_errors(&mut release.pre_stop(3)).line("it is being removed").await;
+    release.healthy(2).await;
+    assert_eq!(pods[3].wait().await.unwrap().code(), Some(5));
+
+    // The crashed pod learns of its removal at its next start.
     release.scale(Some(3));
+    assert_eq!(run(&mut release.command(2, "serve")).await.status.code(), Some(5));
+    fs::remove_file(&lake).unwrap();
     pods[2] = release.start(2).await;
     assert_eq!(release.healthy(3).await[1..], [5, 6]);
+    until("the frame is delivered", async || lake.is_dir()).await.unwrap();
     assert_eq!(next_message(&mut release.session(2, "reader").await).await, ("news".into(), "queued".into()));
     for pod in &mut pods[..3] {
         pod.kill().await.unwrap();
