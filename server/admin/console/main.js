@@ -191,7 +191,7 @@ function showMove() {
 async function checkToken() {
   while (await pause(CHECK_EVERY_MS, new AbortController().signal)) {
     const answer = me && (await call("describeOwnToken", {}).catch((error) => error));
-    if (answer instanceof Refusal && answer.code === INVALID_TOKEN) signOut();
+    if (me && answer instanceof Refusal && answer.code === INVALID_TOKEN) signOut();
   }
 }
 

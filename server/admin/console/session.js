@@ -78,8 +78,9 @@ export async function resume(code) {
 /** Forgets the token, and ends it if it is a session. If the cluster cannot do that now, the session just expires. */
 export async function endSession() {
   sessionStorage.clear();
-  if (me?.session) await call("signOut", {}).catch(() => undefined);
+  const isSession = me?.session;
   me = undefined;
+  if (isSession) await call("signOut", {}).catch(() => undefined);
 }
 
 export async function signOut() {

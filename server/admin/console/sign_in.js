@@ -48,7 +48,8 @@ function chooseRole() {
   const choices = others.map(({ role, scope }) =>
     form(() => endSession().then(() => goToProvider(scope)), h("button", {}, `${role} of ${scopeName(scope)}`)),
   );
-  const dialog = h("dialog", { "aria-label": "Switch role", onclose: () => dialog.remove() });
+  const dialog = h("dialog", { "aria-label": "Switch role" });
+  dialog.onclose = () => dialog.remove();
   const cancel = button("Cancel", () => dialog.close());
   replace(dialog, h("div", { class: "stack" }, h("h2", {}, "Switch role"), choices, row(cancel)));
   document.body.appendChild(dialog).showModal();

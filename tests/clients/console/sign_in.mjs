@@ -49,7 +49,6 @@ test("over her own certificate, an operator signs in, sees a queue grow, finds i
   await sees(row(page, "purge backlog"), "ann@example.com");
 
   await shell("rookery token revoke ann@example.com");
-  await page.reload();
   await sees(page, "Sign in with SSO");
 });
 
