@@ -307,7 +307,7 @@ impl World {
             let register = CommandBody::RegisterIncarnation {
                 node: NodeId(id.into()),
                 incarnation: IncarnationNumber(1),
-                card: NodeCard::default(),
+                card: NodeCard { version: env!("CARGO_PKG_VERSION").into(), ..NodeCard::default() },
             };
             for body in [add, register] {
                 self.metadata.propose(body).await.unwrap().1.into_result().unwrap();

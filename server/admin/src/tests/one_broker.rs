@@ -24,7 +24,10 @@ async fn add_neighbour(world: &World) -> String {
         world.create_token(&world.token, token).await.unwrap();
     }
     world.call(&world.token).run(resources::hubs::actions::create, hub_named("neighbourhub")).await.unwrap();
-    assert_eq!(world.rest(ask(Method::PATCH, "/demo/brokers/hello", json!({"name": "neighbour"}))).await.0, 409);
+    let (namespace, broker, name) = ("demo".into(), "hello".into(), Some("neighbour".into()));
+    let rename = admin::UpdateBrokerRequest { namespace, broker, name, ..<_>::default() };
+    let refused = world.call(&world.token).run(resources::brokers::actions::update, rename).await.unwrap_err();
+    assert!(refused.message.contains("neighbour already exists"), "{refused}");
     let link = json!({"name": "out", "filter": "#", "to_broker": "neighbour"});
     let mut view = world.metadata.watch();
     // No node runs links here, so the call would wait until its deadline.

@@ -282,7 +282,10 @@ async fn api_tokens_with_roles() {
     }
     let world = World { token: World::token_of(&viewer.metadata, Scope::All).await, ..viewer };
     let path = format!("/{}", made["id"].as_str().unwrap());
-    assert_eq!(world.done(tokens(Method::DELETE, &path, Value::Null)).await, json!({"warning": null}));
+    assert_eq!(
+        world.done(tokens(Method::DELETE, &path, Value::Null)).await,
+        json!({"revoked": ["board"], "warning": null})
+    );
     assert_eq!(world.rest(tokens(Method::DELETE, &path, Value::Null)).await.0, 404);
     let audit = |query: &str| Ask { path: format!("/client/v4/audit{query}"), ..get("") };
     let told = world.done(audit("?after=3&limit=1")).await;

@@ -23,10 +23,10 @@ async fn users_keep_their_topics_and_never_show_a_hash() {
     world.done(ask(Method::POST, &path("/users"), json!({"name": "a b/ü", "password": "p", "topics": topics}))).await;
     let users = json!([{"name": "a b/ü", "hash": "$md5-suffix$$AAAAAAAAAAAAAAAAAAAAAA=="}, {"name": "z"}]);
     world.done(ask(Method::PATCH, &path("/users"), json!({"users": users, "keep_topics": true}))).await;
-    let first = json!({"name": "a b/ü", "algorithm": "md5-suffix", "topics": topics});
+    let first = json!({"name": "a b/ü", "algorithm": "md5-suffix", "rounds": null, "topics": topics});
     assert_eq!(
         world.done(get(&path("/users"))).await,
-        json!([first, {"name": "z", "algorithm": null, "topics": null}])
+        json!([first, {"name": "z", "algorithm": null, "rounds": null, "topics": null}])
     );
     assert_eq!(world.done(get(&path("/users/a%20b%2F%C3%BC"))).await, first);
     for body in [
