@@ -122,6 +122,11 @@ impl Writer {
         }
     }
 
+    /// Lets the action succeed without its audit record.
+    pub(crate) fn omit_record(&self) {
+        self.call.trail.mark_told();
+    }
+
     /// Waits until every node with a lease of the cluster respects the write at `index`.
     pub(crate) async fn in_cluster(&self, index: LogIndex) -> ApiResult<()> {
         self.everywhere.everywhere(index).await.map_err(|missing| {

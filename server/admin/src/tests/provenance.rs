@@ -86,13 +86,12 @@ async fn the_audit_log_names_the_person_who_got_a_link() {
 }
 
 #[tokio::test]
-async fn a_viewer_cannot_fill_the_audit_log_with_links() {
-    let world = World::new().await;
-    let viewer = world.create_token(&world.token, json!({"name": "v", "role": "viewer"})).await.unwrap();
-    let link = async || world.call(&viewer).run(resources::console::actions::create_link, <_>::default()).await;
-    let mut made = 0;
-    while made < 100 && link().await.is_ok() {
-        made += 1;
+async fn a_viewer_gets_any_number_of_console_links_and_cannot_fill_the_audit_log() {
+    let world = World::with_broker().await;
+    let viewer = world.with_role(rookery_metadata::Role::Viewer, Scope::All, None).await;
+    for _ in 0..200 {
+        let request = admin::CreateConsoleLinkRequest::default();
+        world.call(&viewer).run(resources::console::actions::create_link, request).await.unwrap();
     }
-    assert!((60..100).contains(&made), "{made}");
+    assert!(world.metadata.view().audit_after(0).count() < 100);
 }

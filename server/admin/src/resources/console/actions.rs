@@ -27,7 +27,6 @@ pub async fn create_link(call: Call, r: admin::CreateConsoleLinkRequest) -> ApiR
         if person.is_empty() { Access::VIEWER.local() } else { Access::ADMIN.needed("a link for a named person") };
     let about = |it: &Caller| it.about().subject(person).with(format!("expiration={seconds}s"));
     let caller = call.audited(access, "create console link", about).await?;
-    caller.count_sign_in()?;
     let off = || ApiError::precondition("this node serves no console: set its api.rest, and leave api.console on");
     let origin = caller.endpoint.console.as_ref().ok_or_else(off)?;
     let expires = UnixMillis(caller.clock.wall().0 + seconds * 1000);
@@ -38,10 +37,17 @@ pub async fn create_link(call: Call, r: admin::CreateConsoleLinkRequest) -> ApiR
     Ok(admin::ConsoleLink { url: format!("{origin}/console/#login={code}"), expires_on: rfc3339(expires) })
 }
 
-/// The console must open without a quorum too. The link gives no new right, so then only the node's log records it.
+/// The link gives no new right. So without a quorum, or above a viewer's rate, only the node's log records it.
 async fn own_token(caller: &Writer) -> ApiResult<String> {
     let (_, text) = caller.own_token()?;
-    match caller.note_intent().await {
+    let noted = match caller.count_sign_in() {
+        Ok(()) => caller.note_intent().await,
+        Err(_) => {
+            caller.omit_record();
+            Err(ApiError::unavailable("this viewer has created too many links"))
+        }
+    };
+    match noted {
         Err(ApiError {
             kind: ApiErrorKind::NoMajority | ApiErrorKind::Unavailable | ApiErrorKind::Unknown,
             message,
