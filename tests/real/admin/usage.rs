@@ -5,6 +5,7 @@ use rookery_edge::client::{Client, Options, Scheme};
 use serde_json::Value;
 
 use crate::dev::{Cluster, until};
+use crate::features::ingest::{key, post};
 use crate::harness::{connect, credentials, get, json_of, refusal, start, three};
 
 /// The figure of each row that a command prints. A test may run over midnight, and so get two days.
@@ -77,13 +78,15 @@ async fn each_message_counts_once_through_restarts_with_and_without_a_majority()
 async fn totals_and_peaks_outlast_a_crash() {
     let mut cluster = start(1).await;
     leave_session(&cluster).await;
+    let ingest_key = key(&cluster, "create lake").await;
+    assert_eq!(post(&cluster.info().node(1).rest, &ingest_key, "{}").await, 202);
     publish(&cluster, 1, 5).await;
     let has_peak = async |cluster: &Cluster| figures(cluster, "days", "queued_messages").await.contains(&5);
     until("the peak is recorded", async || has_peak(&cluster).await).await.expect("in time");
     cluster.kill(1).await.expect("dies");
     cluster.restart(1).await.expect("starts");
     assert!(has_peak(&cluster).await);
-    reaches(&cluster, "days", "received_messages", 5).await;
+    reaches(&cluster, "days", "received_messages", 6).await;
 }
 
 #[tokio::test]

@@ -116,7 +116,7 @@ export function limitsPage({ scope, signal }) {
     /** @param {Limit} limit */
     function cells(limit) {
       const { name, value, meaning } = limit;
-      const ceiling = ceilings.find((it) => it.name === name);
+      const ceiling = ceilings.filter((it) => it.name === name).sort((a, b) => a.value - b.value)[0];
       return {
         Limit: [mono(name), h("small", {}, prose(meaning))],
         Value: [

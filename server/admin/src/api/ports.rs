@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use rookery_base::consensus::{BoxFuture, GroupStatus};
 use rookery_base::distance::RoundTrip;
-use rookery_base::ids::{CellId, ClusterId, GroupId, LogIndex, NodeId};
+use rookery_base::ids::{BrokerId, CellId, ClusterId, GroupId, LogIndex, NodeId};
 use rookery_base::topics::NamedQueue;
 use rookery_delivery::ingest::IngestPort;
 use rookery_net::membership::Member;
@@ -47,6 +47,8 @@ pub trait ClusterView: Send + Sync + 'static {
     fn end_queue(&self, _queue: NamedQueue) -> BoxFuture<'_, bool> {
         Box::pin(async { false })
     }
+    /// Adds a message that has passed no worker to the usage of its broker.
+    fn count_received(&self, _broker: BrokerId, _bytes: u64) {}
     /// The ingests on this node.
     fn ingests(&self) -> Option<&dyn IngestPort> {
         None

@@ -14,10 +14,11 @@ use rookery_admin::resources::tokens::actions::warning_of_expiry;
 use rookery_base::clock::SharedClock;
 use rookery_base::consensus::{BoxFuture, Consensus, GroupStatus};
 use rookery_base::distance::RoundTrip;
-use rookery_base::ids::{CellId, GroupId, LogIndex, NodeId};
+use rookery_base::ids::{BrokerId, CellId, GroupId, LogIndex, NodeId};
 use rookery_base::threads::Threads;
 use rookery_base::topics::NamedQueue;
 use rookery_broker::budgets::Budgets;
+use rookery_broker::core::Traffic;
 use rookery_cluster::control::{SharedControl, SharedMeta, await_everywhere};
 use rookery_cluster::leases::driver::Lease;
 use rookery_cluster::placement;
@@ -106,6 +107,11 @@ impl Everywhere for Admin {
 impl ClusterView for Admin {
     fn ingests(&self) -> Option<&dyn rookery_delivery::ingest::IngestPort> {
         Some(&*self.features.ingest)
+    }
+
+    fn count_received(&self, broker: BrokerId, bytes: u64) {
+        let traffic = Traffic { received_messages: 1, received_bytes: bytes, ..Traffic::default() };
+        self.cells.cluster().usage.count([(broker, traffic)].into());
     }
 
     fn me(&self) -> NodeId {

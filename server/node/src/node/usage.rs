@@ -50,7 +50,7 @@ impl UsageRecorder {
         Self { meter: Mutex::new(Meter::with_batches(batches)), file, metadata, clock, rng }
     }
 
-    /// Adds a worker's recent traffic.
+    /// Adds recent traffic.
     pub fn count(&self, traffic: BTreeMap<BrokerId, Traffic>) {
         if traffic.is_empty() {
             return;

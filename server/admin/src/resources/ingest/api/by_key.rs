@@ -12,6 +12,7 @@ use axum::response::{IntoResponse as _, Response};
 use futures_util::StreamExt as _;
 use rookery_base::blocking::spawn_blocking;
 use rookery_base::clock::UnixMillis;
+use rookery_base::ids::BrokerId;
 use rookery_edge::auth::{IngestKey, Lifetime};
 use rookery_edge::local::MAX_DRAINED_BYTES;
 use rookery_ingest::compressed::gunzip;
@@ -87,8 +88,8 @@ fn key(request: &Routed) -> Result<&str, Refusal> {
     shown.ok_or_else(|| Refusal(StatusCode::UNAUTHORIZED, "no key: send it as `X-API-Key: KEY`".to_owned()))
 }
 
-/// This node's log for what is sent with the request's key or access token.
-fn log_for(request: &Routed) -> Result<Arc<Log>, Refusal> {
+/// This node's log for what is sent with the request's key or access token, and the broker of that ingest.
+fn log_for(request: &Routed) -> Result<(Arc<Log>, BrokerId), Refusal> {
     let (shown, service) = (key(request)?, &request.service);
     let unavailable = || ApiError::new(ApiErrorKind::Unavailable, "this node accepts nothing at the moment");
     let port = service.tools().cluster.ingests().filter(|port| port.serves()).ok_or_else(unavailable)?;
@@ -96,7 +97,7 @@ fn log_for(request: &Routed) -> Result<Arc<Log>, Refusal> {
     if !key.scopes.has(KeyScope::Ingest) {
         return Err(lacks_scope(&key).into());
     }
-    Ok(port.log(key.ingest.id).ok_or_else(unavailable)?)
+    Ok((port.log(key.ingest.id).ok_or_else(unavailable)?, key.ingest.broker))
 }
 
 /// Writes the body to the log.
@@ -109,15 +110,18 @@ async fn take(request: Routed, body: Body) -> Result<Response, Refusal> {
     }
     let frame = received?;
     // The key may have been deleted while the body arrived (P2).
-    log_for(&request)?;
+    let (_, broker) = log_for(&request)?;
+    let bytes = frame.body().len() as u64;
     let hangs = "the disk has not taken the request in time; it may still be stored";
     let committed = tokio::time::timeout(SYNC_DEADLINE, frame.commit()).await;
     committed.map_err(|_| Refusal(StatusCode::SERVICE_UNAVAILABLE, hangs.to_owned()))??;
+    request.service.tools().cluster.count_received(broker, bytes);
     Ok(StatusCode::ACCEPTED.into_response())
 }
 
 async fn receive(routed: &Routed, chunks: &mut BodyDataStream) -> Result<Request, Refusal> {
-    let (log, is_gzip) = (log_for(routed)?, is_gzip(routed)?);
+    let (log, _) = log_for(routed)?;
+    let is_gzip = is_gzip(routed)?;
     let mut request = log.request()?;
     while let Some(chunk) = chunks.next().await {
         extend(&mut request, &chunk.map_err(|_| bad_body("the body ended too early"))?)?;
