@@ -83,6 +83,16 @@ def options_reach_their_objects():
         assert {"more", "backups", "topology"} <= mounts <= {each["name"] for each in pod["volumes"]}
 
 
+def a_restored_cluster_needs_its_own_prefix():
+    for values in [{"backup": {"to": "s3://lake/old/"}}, {"settings": {"backup.to": "s3://lake/old"}}]:
+        message = ""
+        try:
+            render(values | {"restore": {"from": "s3://lake/old"}})
+        except helm.HelmError as error:
+            message = str(error)
+        assert "backup.to must differ from restore.from" in message, values
+
+
 def main():
     assert not helm.lint(CHART)["errors"]
 
@@ -129,6 +139,7 @@ def main():
         assert refused(wrong), wrong
     nodes_get_credentials()
     options_reach_their_objects()
+    a_restored_cluster_needs_its_own_prefix()
     print("the chart is good")
 
 

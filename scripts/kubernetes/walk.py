@@ -210,7 +210,10 @@ def restore() -> None:
     run("helm uninstall rookery")
     until("the pods are gone", lambda: not items("pods"))
     run("kubectl delete pvc,secret --selector app.kubernetes.io/name=rookery")
-    helm("install", "--set restore.from=/backups")
+    folder = STATE / run("kubectl get pvc backups --output jsonpath={.spec.volumeName}").strip() / "restored"
+    folder.mkdir()
+    shutil.chown(folder, 10001, 10001)
+    helm("install", "--set restore.from=/backups --set backup.to=/backups/restored")
     healthy(3)
     rookery("namespace describe kept")
 

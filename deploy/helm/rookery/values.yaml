@@ -71,6 +71,7 @@ backup:
 
 restore:
   # The backup from which a new cluster starts, or the directory or prefix whose newest one to take.
+  # It must differ from backup.to.
   from: ""
 
 # Only for upgrades from 0.2.0: while this secret has a token, no pod creates a new cluster.

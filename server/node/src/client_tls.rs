@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use rookery_base::blocking::spawn_blocking;
+use rookery_base::clock::UnixMillis;
 use rookery_config::Config;
 use rookery_edge::admission::{NameOf, broker_of_name};
 use rookery_edge::listeners::pem::Setting;
@@ -68,7 +69,8 @@ impl ClientCertificates {
 
     /// Uses `files` from now on. The returned future checks them for changes, and at once on SIGHUP.
     pub fn serve_files(self: Arc<Self>, mut files: CertificateFiles) -> impl Future<Output = ()> {
-        self.install(&files, &[]);
+        let mut checked = self.authority.clock.wall();
+        self.install(&files, &[], checked);
         for warning in self.warnings().iter().filter(|warning| warning.is_local) {
             tracing::warn!("{}", warning.text);
         }
@@ -80,11 +82,15 @@ impl ClientCertificates {
             loop {
                 let asked = tokio::time::timeout(LOOK_EVERY, next_signal(&mut hang_ups)).await.is_ok();
                 let this = self.clone();
+                let now = self.authority.clock.wall();
+                let before = std::mem::replace(&mut checked, now);
                 // The disk may be slow, and the control plane must not wait for it (R18).
                 let refreshed = spawn_blocking(move || {
-                    let changes = files.refresh(asked, this.authority.clock.wall());
-                    if !changes.is_empty() {
-                        this.install(&files, &changes);
+                    let changes = files.refresh(asked, now);
+                    let validity_changed =
+                        files.in_use().any(|(.., it)| it.validity.contains(before) != it.validity.contains(now));
+                    if validity_changed || !changes.is_empty() {
+                        this.install(&files, &changes, now);
                     }
                     this.files.lock().get_or_insert_default().problems = files.problems().cloned().collect();
                     files
@@ -95,12 +101,12 @@ impl ClientCertificates {
         }
     }
 
-    fn install(&self, files: &CertificateFiles, changes: &[Change]) {
+    fn install(&self, files: &CertificateFiles, changes: &[Change], now: UnixMillis) {
         let of = |wanted| files.in_use().filter(move |(setting, ..)| *setting == wanted).map(|(.., it)| it);
         let mut others: Vec<_> = of(Setting::Directory).collect();
-        self.resolvers.usual.set_files(of(Setting::Default).next(), &others);
+        self.resolvers.usual.set_files(of(Setting::Default).next(), &others, now);
         others.retain(|it| it.is_rsa());
-        self.resolvers.rsa.set_files(of(Setting::Rsa).next(), &others);
+        self.resolvers.rsa.set_files(of(Setting::Rsa).next(), &others, now);
         if changes.iter().any(|change| !matches!(change, Change::Refused(_)))
             && let Err(error) = self.tls.renew()
         {
@@ -111,6 +117,7 @@ impl ClientCertificates {
         status.problems = files.problems().cloned().collect();
         status.expiries = files
             .in_use()
+            .filter(|(.., it)| self.resolvers.usual.serves(it) || self.resolvers.rsa.serves(it))
             .map(|(_, path, it)| Expiry { kind: Kind::File, name: path.display().to_string(), validity: it.validity })
             .collect();
         for change in changes {

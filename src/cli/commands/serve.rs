@@ -57,7 +57,8 @@ pub(crate) fn serve(command: &ServeCommand) -> Result<(), Failure> {
 pub(super) fn serve_with(command: &ServeCommand, failed: &dyn Fn(NodeError) -> Failure) -> Result<(), Failure> {
     let runtime = control_plane()?;
     outlive_hangups(&runtime)?;
-    let mut config = load(command.config.as_deref(), &command.settings)?;
+    let mut config = read_config(command.config.as_deref(), &command.settings)?;
+    super::service::restart_as_owner(&config.node.data_dir)?;
     rookery_telemetry::start_log(&config.log).map_err(Failure::refused)?;
     rookery_telemetry::end_on_panic();
     if let Some(mutant) = Mutant::chosen() {
@@ -130,9 +131,11 @@ pub(crate) fn restore(
     choices: Choices,
 ) -> Result<(bootstrap::Founded, String, Contents), Failure> {
     rookery_net::pki::install_crypto();
-    let config = load(file, settings)?;
+    let config = read_config(file, settings)?;
+    let backup = restore::OpenBackup::find(&config, from).map_err(failure)?;
+    super::service::become_owner(&config.node.data_dir)?;
     let (clock, rng): (SharedClock, SharedRng) = (Arc::new(SystemClock), Arc::new(SystemRng));
-    let (founded, contents) = restore::restore(&config, &clock, &rng, from, choices).map_err(failure)?;
+    let (founded, contents) = restore::restore(&config, &clock, &rng, &backup, choices).map_err(failure)?;
     Ok((founded, config.cluster.advertised(config.cluster.listen), contents))
 }
 
@@ -160,9 +163,13 @@ pub(crate) fn join(file: Option<&Path>, settings: &Flags, at: &str, token: &str)
     joined.map_err(failure)
 }
 
+fn read_config(file: Option<&Path>, settings: &Flags) -> Result<Config, Failure> {
+    Config::load(file, std::env::vars_os(), settings).map_err(Failure::usage)
+}
+
 /// Reads the configuration for a command that writes to the data folder.
 fn load(file: Option<&Path>, settings: &Flags) -> Result<Config, Failure> {
-    let config = Config::load(file, std::env::vars_os(), settings).map_err(Failure::usage)?;
+    let config = read_config(file, settings)?;
     super::service::become_owner(&config.node.data_dir)?;
     Ok(config)
 }

@@ -7,6 +7,8 @@ use std::path::Path;
 use std::process::Command;
 
 use rookery_telemetry::tell;
+use rustix::process::{Gid, Uid};
+use rustix::thread::{self, CapabilitySet, CapabilitySets};
 
 use crate::cli::Failure;
 
@@ -38,16 +40,48 @@ fn names(unit: &str, config: &Path) -> bool {
     commands.flat_map(str::split_whitespace).any(|word| Path::new(word) == config)
 }
 
-/// If root runs this command on the data folder of the service's user, starts the command again as that user. Root would
-/// create files that the service cannot open.
-pub(super) fn become_owner(data: &Path) -> Result<(), Failure> {
+/// The IDs of the service's user.
+struct Owner {
+    user: u32,
+    group: u32,
+}
+
+/// The service's user, if root runs this command on that user's data folder. Root would create files that the service
+/// cannot open.
+fn owner(data: &Path) -> Result<Option<Owner>, Failure> {
     // A node that root has always run stays root's.
-    let owner = fs::metadata(data.join("node.json")).or_else(|_| fs::metadata(data)).map_or(0, |it| it.uid());
-    if !rustix::process::geteuid().is_root() || owner == 0 || id("-u") != Some(owner) {
-        return Ok(());
+    let user = fs::metadata(data.join("node.json")).or_else(|_| fs::metadata(data)).map_or(0, |it| it.uid());
+    if !rustix::process::geteuid().is_root() || user == 0 || ids("-u") != [user] {
+        return Ok(None);
     }
-    let group = id("-g").ok_or_else(|| Failure::refused(format!("cannot find the group of the user {USER}")))?;
+    let group = ids("-g").pop().ok_or_else(|| Failure::refused(format!("cannot find the group of the user {USER}")))?;
     tell(&format!("running as the user {USER}, who owns {}", data.display()));
+    Ok(Some(Owner { user, group }))
+}
+
+/// Switches this thread, and those that it starts later, to the [`owner`]. Open the command's inputs first, because they
+/// may be readable only by root.
+pub(super) fn become_owner(data: &Path) -> Result<(), Failure> {
+    let Some(owner) = owner(data)? else { return Ok(()) };
+    switch_thread(&owner).map_err(|error| Failure::refused(format!("cannot switch to the user {USER}: {error}")))
+}
+
+fn switch_thread(owner: &Owner) -> rustix::io::Result<()> {
+    // Like the service, it may listen on port 443.
+    let kept = thread::capabilities(None)?.permitted & CapabilitySet::NET_BIND_SERVICE;
+    thread::set_keep_capabilities(true)?;
+    thread::set_thread_groups(&Vec::from_iter(ids("-G").into_iter().map(Gid::from_raw)))?;
+    thread::set_thread_gid(Gid::from_raw(owner.group))?;
+    thread::set_thread_uid(Uid::from_raw(owner.user))?;
+    thread::set_capabilities(
+        None,
+        CapabilitySets { effective: kept, permitted: kept, inheritable: CapabilitySet::empty() },
+    )
+}
+
+/// Starts the command again as the [`owner`]. A process that serves clients must keep no thread of root.
+pub(super) fn restart_as_owner(data: &Path) -> Result<(), Failure> {
+    let Some(Owner { group, .. }) = owner(data)? else { return Ok(()) };
     let error = Command::new("setpriv")
         .args(["--reuid", USER, "--regid", &group.to_string(), "--init-groups"])
         // Like the service, it may listen on port 443.
@@ -59,9 +93,9 @@ pub(super) fn become_owner(data: &Path) -> Result<(), Failure> {
     Err(Failure::refused(format!("cannot run setpriv: {error}")).hint(format!("run this command as the user {USER}")))
 }
 
-fn id(which: &str) -> Option<u32> {
-    let printed = Command::new("id").args([which, USER]).output().ok()?.stdout;
-    String::from_utf8(printed).ok()?.trim().parse().ok()
+fn ids(which: &str) -> Vec<u32> {
+    let printed = Command::new("id").args([which, USER]).output().map(|it| it.stdout).unwrap_or_default();
+    String::from_utf8_lossy(&printed).split_whitespace().filter_map(|id| id.parse().ok()).collect()
 }
 
 #[cfg(test)]

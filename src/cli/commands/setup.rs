@@ -5,6 +5,7 @@ mod settings;
 
 use std::fs;
 use std::io::Write as _;
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -13,13 +14,18 @@ use clap::Args;
 use rookery_base::clock::{Clock as _, SystemClock};
 use rookery_base::rng::{Rng as _, SystemRng};
 use rookery_config::{Config, Flags};
+use rookery_edge::listeners::pem::Setting;
+use rookery_edge::listeners::reload::CertificateFiles;
 use rookery_node::lifecycle::discard;
 use rookery_proto::admin::StatusRequest;
 use rookery_proto::admin::cluster_client::ClusterClient;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
+use tokio::runtime::Runtime;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::task::JoinHandle;
 
-use super::service;
+use super::{serve, service};
 use crate::cli::Failure;
 use crate::cli::connect::{Api, ApiOptions, call, read_file};
 use crate::cli::output::print;
@@ -53,6 +59,33 @@ pub struct SetupCommand {
     config: PathBuf,
 }
 
+/// Catches SIGINT, SIGTERM and SIGHUP, so that the setup can undo its changes.
+struct Interruption {
+    received: JoinHandle<()>,
+    _runtime: Runtime,
+}
+
+impl Interruption {
+    fn catch() -> Result<Self, Failure> {
+        let runtime = serve::control_plane()?;
+        let (stop, mut hangup) = {
+            let _context = runtime.enter();
+            (serve::stop_signal()?, signal(SignalKind::hangup()).map_err(Failure::refused)?)
+        };
+        let received = runtime.spawn(async move {
+            tokio::select! {
+                () = stop => {}
+                _ = hangup.recv() => {}
+            }
+        });
+        Ok(Self { received, _runtime: runtime })
+    }
+
+    fn check(&self) -> Result<(), Failure> {
+        if self.received.is_finished() { Err(Failure::refused("interrupted")) } else { Ok(()) }
+    }
+}
+
 pub fn run(command: &SetupCommand) -> Result<(), Failure> {
     rookery_net::pki::install_crypto();
     let password = match &command.password_file {
@@ -67,8 +100,9 @@ pub fn run(command: &SetupCommand) -> Result<(), Failure> {
     let unwritable = |error| Failure::refused(format!("{}: {error}", command.config.display()));
     let original = fs::read(&command.config).map_err(unwritable)?;
     let changed = settings::added(command, &read_file(&command.config)?)?;
+    let interruption = Interruption::catch()?;
     fs::write(&command.config, changed).map_err(unwritable)?;
-    match during("setting up", || initialize(command, &data, &password)) {
+    match during("setting up", || initialize(command, &data, &password, &interruption)) {
         Ok(api_token) => report(command, &password, &api_token),
         Err(failure) => {
             fs::write(&command.config, original).map_err(unwritable)?;
@@ -82,18 +116,43 @@ fn load(file: &Path) -> Result<Config, Failure> {
 }
 
 /// Returns the API token. After a failure, the data folder has no node.
-fn initialize(command: &SetupCommand, data: &Path, password: &str) -> Result<String, Failure> {
+fn initialize(
+    command: &SetupCommand,
+    data: &Path,
+    password: &str,
+    interruption: &Interruption,
+) -> Result<String, Failure> {
     output(program(&["config", "check"])?.arg(&command.config), "")?;
+    check_certificate(command)?;
+    interruption.check()?;
     let founded = output(program(&["cluster", "init", "--output=json", "--config"])?.arg(&command.config), "")?;
     let founded: Value = serde_json::from_slice(&founded).map_err(Failure::refused)?;
-    if let Err(failure) = while_serving(&command.config, data, || create_resources(command, data, password)) {
+    let created = while_serving(&command.config, data, interruption, || create_resources(command, data, password));
+    if let Err(failure) = interruption.check().and(created) {
         discard::mark(data, true).and_then(|()| discard::if_marked(data)).map_err(Failure::refused)?;
         return Err(failure);
     }
     Ok(founded["api_token"].as_str().unwrap_or_default().to_owned())
 }
 
-fn while_serving(config: &Path, data: &Path, work: impl FnOnce() -> Result<(), Failure>) -> Result<(), Failure> {
+fn check_certificate(command: &SetupCommand) -> Result<(), Failure> {
+    let listeners = load(&command.config)?.listeners;
+    let Some(default) = &listeners.tls else { return Ok(()) };
+    let files = CertificateFiles::load(&listeners, SystemClock.wall()).map_err(Failure::usage)?;
+    let all = files.iter().flat_map(|files| files.in_use());
+    let mut candidates = all.filter(|(setting, ..)| command.tls_cert.is_none() || *setting == Setting::Default);
+    if candidates.any(|(.., it)| it.covers(&command.host)) {
+        return Ok(());
+    }
+    Err(Failure::usage(format!("the certificate in {} does not cover {}", default.cert.display(), command.host)))
+}
+
+fn while_serving(
+    config: &Path,
+    data: &Path,
+    interruption: &Interruption,
+    work: impl FnOnce() -> Result<(), Failure>,
+) -> Result<(), Failure> {
     let mut serve = program(&["serve", "--with-parent", "--log-level=error", "--config"])?;
     let mut node = serve.arg(config).stdin(Stdio::null()).spawn().map_err(Failure::refused)?;
     let deadline = SystemClock.now() + START;
@@ -102,7 +161,7 @@ fn while_serving(config: &Path, data: &Path, work: impl FnOnce() -> Result<(), F
             return Err(Failure::refused("the node cannot start"));
         }
         match is_ready(data) {
-            Err(_) if SystemClock.now() < deadline => std::thread::sleep(ASK_EVERY),
+            Err(_) if SystemClock.now() < deadline && interruption.check().is_ok() => std::thread::sleep(ASK_EVERY),
             ready => break ready,
         }
     };
@@ -131,7 +190,8 @@ fn create_resources(command: &SetupCommand, data: &Path, password: &str) -> Resu
 
 fn program(arguments: &[&str]) -> Result<Command, Failure> {
     let mut command = Command::new(std::env::current_exe().map_err(Failure::refused)?);
-    command.args(arguments);
+    // Ctrl-C must not end a step halfway.
+    command.args(arguments).process_group(0);
     Ok(command)
 }
 

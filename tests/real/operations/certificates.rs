@@ -80,6 +80,8 @@ async fn each_port_chooses_its_certificate_by_name_and_reports_the_expiry() {
     fs::create_dir(&directory).unwrap();
     write_pair(&default, &public, &["*.example.com", "localhost"], now());
     let expiry = write_pair(&directory.join("org"), &public, &["example.org"], UnixMillis(now().0 - 28 * DAY_MS));
+    write_pair(&directory.join("unused-old"), &public, &["example.org"], UnixMillis(now().0 - 40 * DAY_MS));
+    write_pair(&directory.join("unused-next"), &public, &["example.org"], UnixMillis(now().0 + DAY_MS));
     fs::write(directory.join("lonely.key"), "").unwrap();
     let files = format!("tls_dir = {directory:?}\ntls_cert = '{0}.crt'\ntls_key = '{0}.key'", default.display());
     let lines = [
@@ -107,8 +109,9 @@ async fn each_port_chooses_its_certificate_by_name_and_reports_the_expiry() {
     let status = async || output(Command::new(PROGRAM).args(["cluster", "status", "--data-dir"]).arg(&data)).await;
     let said = status().await;
     assert!(said.contains("org.crt expires at") && said.contains("lonely.crt: No such file"), "{said}");
-    assert!(!said.contains("default.crt"), "{said}");
+    assert!(!said.contains("default.crt") && !said.contains("unused-"), "{said}");
     let metrics = get(&node.http, "/metrics").await.unwrap();
+    assert!(!metrics.contains("unused-"));
     let file = format!("kind=\"file\",name={:?}", directory.join("org.crt"));
     for line in [
         &format!("expiry_timestamp_seconds{{{file}}} {}", expiry.seconds()),
@@ -124,6 +127,19 @@ async fn each_port_chooses_its_certificate_by_name_and_reports_the_expiry() {
     write_pair(&directory.join("lonely"), &public, &["example.net"], now());
     until("the warnings end", async || !status().await.contains("certificate")).await.unwrap();
     assert!(verified(&node.rest, "example.net", public.cert_pem()).await.is_some());
+
+    // Certificates are backdated by an hour, so these become valid within seconds.
+    let (next, soon) = (ca(CLUSTER), UnixMillis(now().0 + 3_608_000));
+    write_pair(&directory.join("next"), &next, &["example.org"], UnixMillis(soon.0 + 3000));
+    write_pair(&directory.join("lonely"), &next, &["example.net"], soon);
+    let both = format!("{}{}", public.cert_pem(), next.cert_pem());
+    for name in ["example.net", "example.org"] {
+        let has_switched = async || {
+            assert!(verified(&node.mqtts, name, &both).await.is_some(), "{name} has no valid certificate");
+            verified(&node.mqtts, name, public.cert_pem()).await.is_none()
+        };
+        until("the next certificate is served", has_switched).await.unwrap();
+    }
 
     configure(&mut cluster, &[("api", "prefer_certificate = 'operator'")]).await;
     assert!(verified(&node.rest, "localhost", public.cert_pem()).await.is_some());
@@ -146,7 +162,12 @@ async fn a_custom_domain_serves_websockets_and_http_on_one_port() {
     let mut cluster = start(1).await;
     let node = cluster.info().node(1).clone();
     assert!(get(&node.ws, "/v1/status").await.unwrap().starts_with("HTTP/1.1 404"), "it is off by default");
-    configure(&mut cluster, &[("listeners", "serve_http = 'on'\ndefault_broker = 'hello.demo'")]).await;
+    let lines = [
+        ("listeners", "serve_http = 'on'\ndefault_broker = 'hello.demo'"),
+        ("node", "names = 'lb.test'"),
+        ("api", "names = 'api.test'"),
+    ];
+    configure(&mut cluster, &lines).await;
     fs::write(cluster.folder().join("password"), "a long password").unwrap();
     json_of(&cluster, "namespace create acme").await;
     json_of(&cluster, "broker create main --namespace acme").await;
@@ -162,6 +183,8 @@ async fn a_custom_domain_serves_websockets_and_http_on_one_port() {
         ("iot.acme.test", "belongs to another broker"),
         ("main.acme.rookery.localhost", "must be outside"),
         ("localhost", "a name of a node"),
+        ("LB.test.", "a name of a node"),
+        ("api.test", "a name of a node"),
         ("*.acme.test", "wildcard"),
         ("192.0.2.7", "IP address"),
         (&format!("new.acme.test --api-token {}", tenant.trim()), "not the whole cluster"),

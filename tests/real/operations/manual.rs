@@ -79,7 +79,7 @@ async fn one_node_in_production_serves_its_user() {
     let page = include_str!("../../../docs/operations/single-node.md");
     let machine = folder();
     fs::create_dir_all(machine.join("etc")).unwrap();
-    let issued = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+    let issued = rcgen::generate_simple_self_signed(["localhost", "mqtt.example.com"].map(str::to_owned)).unwrap();
     fs::write(machine.join("fullchain.pem"), issued.cert.pem()).unwrap();
     fs::write(machine.join("privkey.pem"), issued.signing_key.serialize_pem()).unwrap();
     let mqtts = free_address();

@@ -11,4 +11,5 @@ mod manual;
 mod proxies;
 mod refusals;
 mod scheduled_backups;
+mod setup;
 mod threads;

@@ -47,6 +47,11 @@ pub struct Validity {
 }
 
 impl Validity {
+    /// Whether the certificate is valid at `now`.
+    pub fn contains(&self, now: UnixMillis) -> bool {
+        (self.from..=self.until).contains(&now)
+    }
+
     /// Whether two thirds of it have passed.
     pub fn renewal_due(&self, now: UnixMillis) -> bool {
         now.0 >= self.from.0 + (self.until.0.saturating_sub(self.from.0)) / 3 * 2

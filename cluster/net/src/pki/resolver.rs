@@ -119,15 +119,27 @@ impl DynamicResolver {
     }
 
     /// Replaces the operator's certificates. Each serves its own names, and `default` also serves unknown ones. If several
-    /// have the same name, the one that expires last is used. Open connections are not affected.
-    pub fn set_files(&self, default: Option<&ServerCertificate>, others: &[&ServerCertificate]) {
+    /// cover a name, one that is valid at `now` is preferred, and then the latest expiry. Open connections are not affected.
+    pub fn set_files(&self, default: Option<&ServerCertificate>, others: &[&ServerCertificate], now: UnixMillis) {
+        let is_valid = |it: &ServerCertificate| it.validity.contains(now);
         let mut all: Vec<_> = others.iter().copied().chain(default).collect();
-        all.sort_by_key(|it| it.validity.until);
-        let mut by_name = BTreeMap::new();
+        all.sort_by_key(|it| (is_valid(it), it.validity.until));
+        let mut best = BTreeMap::<String, &ServerCertificate>::new();
         for certificate in all {
-            by_name.extend(certificate.names.iter().map(|name| (name.clone(), certificate.key.clone())));
+            best.extend(certificate.names.iter().map(|name| (name.clone(), certificate)));
         }
+        let has_valid_wildcard =
+            |name: &str| wildcard_for(name).and_then(|it| best.get(&it)).is_some_and(|it| is_valid(it));
+        let served = best.iter().filter(|(name, it)| is_valid(it) || !has_valid_wildcard(name));
+        let by_name = served.map(|(name, it)| (name.clone(), it.key.clone())).collect();
         *self.files.write() = Files { default: default.map(|it| it.key.clone()), by_name };
+    }
+
+    /// Whether `certificate` is the default, or is chosen for one of its names.
+    pub fn serves(&self, certificate: &ServerCertificate) -> bool {
+        let files = self.files.read();
+        let chosen = certificate.names.iter().filter_map(|name| files.by_name.get(name));
+        chosen.chain(&files.default).any(|key| Arc::ptr_eq(key, &certificate.key))
     }
 
     /// Signs certificates on demand with `ca`, for names that the files do not cover.
@@ -156,7 +168,7 @@ impl DynamicResolver {
     /// one label (RFC 6125, 6.4.3).
     pub fn file_for(&self, host: &str) -> Option<Arc<CertifiedKey>> {
         let files = self.files.read();
-        files.by_name.get(host).or_else(|| files.by_name.get(&format!("*.{}", host.split_once('.')?.1))).cloned()
+        files.by_name.get(host).or_else(|| files.by_name.get(&wildcard_for(host)?)).cloned()
     }
 
     /// The operator's certificate for clients that send no host name.
@@ -173,6 +185,10 @@ impl DynamicResolver {
             .inspect_err(|error| tracing::warn!(%error, ?names, "cannot make a certificate for a client's connection"))
             .ok()
     }
+}
+
+fn wildcard_for(host: &str) -> Option<String> {
+    Some(format!("*.{}", host.split_once('.')?.1))
 }
 
 impl Signer {

@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use rustls::SignatureAlgorithm;
-use rustls::pki_types::CertificateDer;
+use rustls::client::verify_server_name;
 use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::server::ParsedCertificate;
 use rustls::sign::CertifiedKey;
 use x509_parser::x509::X509Version;
 
@@ -38,6 +40,12 @@ impl ServerCertificate {
         }
         let names = dns_names(leaf)?.iter().map(|name| name.to_ascii_lowercase()).collect();
         Ok(Self { names, validity: validity_of(leaf)?, key: certified_key(chain, key_pem)? })
+    }
+
+    /// Whether clients accept it for `host`, a DNS name or an IP address.
+    pub fn covers(&self, host: &str) -> bool {
+        let Some(Ok(certificate)) = self.key.cert.first().map(ParsedCertificate::try_from) else { return false };
+        ServerName::try_from(host).is_ok_and(|name| verify_server_name(&certificate, &name).is_ok())
     }
 
     pub fn is_rsa(&self) -> bool {

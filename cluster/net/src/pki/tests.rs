@@ -120,6 +120,8 @@ fn the_most_specific_and_newest_file_goes_before_signing() {
     };
     let wildcard = file("*.ns.mq.example", now());
     let exact = file("A.ns.mq.example", now());
+    let tomorrow = UnixMillis(now().0 + 86_400_000);
+    let next = file("a.ns.mq.example", tomorrow);
     let expired = file("a.ns.mq.example", UnixMillis(0));
     let resolver = DynamicResolver::new(Box::new(|_| NameVerdict::Issue), Vec::new()).with_signer(
         Arc::new(move || Some(ca.clone())),
@@ -127,10 +129,16 @@ fn the_most_specific_and_newest_file_goes_before_signing() {
         clock(),
         Arc::new(SystemRng),
     );
-    resolver.set_files(Some(&wildcard), &[&exact, &expired]);
+    resolver.set_files(Some(&wildcard), &[&exact, &expired, &next], now());
     let served = |host| resolver.certificate_for(host).unwrap().cert.clone();
     assert_eq!(served(None), wildcard.key.cert);
     assert_eq!(served(Some("x.ns.mq.example")), wildcard.key.cert);
     assert_eq!(served(Some("a.NS.mq.example")), exact.key.cert);
     assert_eq!(names::dns_names(&served(Some("x.y.ns.mq.example"))[0]).unwrap(), ["x.y.ns.mq.example"]);
+    assert_eq!([&wildcard, &exact, &expired, &next].map(|it| resolver.serves(it)), [true, true, false, false]);
+
+    resolver.set_files(None, &[&next, &exact], tomorrow);
+    assert_eq!(served(Some("a.ns.mq.example")), next.key.cert);
+    resolver.set_files(None, &[&wildcard, &expired, &next], now());
+    assert_eq!(served(Some("a.ns.mq.example")), wildcard.key.cert);
 }

@@ -61,9 +61,15 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- $_ := set $settings "backup.key" "env:BACKUP_KEY" -}}
 {{- end -}}
 {{- end -}}
+{{- $settings = mergeOverwrite $settings .Values.settings -}}
+{{- with (.Values.restore).from -}}
+{{- if eq (clean .) (get $settings "backup.to" | toString | clean) -}}
+{{- fail "backup.to must differ from restore.from: the restored cluster is a new one, and needs its own prefix or directory" -}}
+{{- end -}}
+{{- end -}}
 - name: ROOKERY_NODE_NAME
   valueFrom: {fieldRef: {fieldPath: metadata.name}}
-{{- range $name, $value := mergeOverwrite $settings .Values.settings }}
+{{- range $name, $value := $settings }}
 - name: ROOKERY_{{ $name | upper | replace "." "_" }}
   value: {{ (kindIs "float64" $value | ternary (int64 $value) $value) | toString | quote }}
 {{- end }}

@@ -52,9 +52,13 @@ pub(super) fn load(setting: Setting, files: &TlsFiles) -> Result<ServerCertifica
 pub(super) fn check(setting: Setting, files: &TlsFiles, now: UnixMillis) -> Result<(), String> {
     let validity = load(setting, files)?.validity;
     if now < validity.from {
-        return Err(format!("the certificate in {} is not valid yet: check the clock", files.cert.display()));
+        return Err(not_valid_yet(files));
     }
     if validity.until < now { Err(expired(files)) } else { Ok(()) }
+}
+
+pub(super) fn not_valid_yet(files: &TlsFiles) -> String {
+    format!("the certificate in {} is not valid yet: check the clock", files.cert.display())
 }
 
 pub(super) fn expired(files: &TlsFiles) -> String {

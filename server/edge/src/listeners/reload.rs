@@ -65,12 +65,19 @@ struct Pair {
     in_use: Option<ServerCertificate>,
     /// Why the files were refused when they were last read.
     problem: Option<String>,
+    /// When a refused certificate becomes valid.
+    retry_at: Option<UnixMillis>,
 }
 
 impl Pair {
     /// An expired certificate replaces no other. As the first one it is used, because some devices check no dates.
     fn take(&mut self, files: &TlsFiles, read: Result<ServerCertificate, String>, now: UnixMillis) {
+        self.retry_at = None;
         self.problem = match read {
+            Ok(new) if now < new.validity.from && self.in_use.as_ref().is_some_and(|it| it.validity.contains(now)) => {
+                self.retry_at = Some(new.validity.from);
+                Some(pem::not_valid_yet(files))
+            }
             Ok(new) if new.validity.until < now && self.in_use.is_some() => Some(pem::expired(files)),
             Ok(new) => {
                 self.in_use = Some(new);
@@ -144,7 +151,7 @@ impl CertificateFiles {
                 changes.push(Change::Removed(files.cert.clone()));
                 return false;
             }
-            if is_due || asked && pair.problem.is_some() {
+            if is_due || asked && pair.problem.is_some() || pair.retry_at.is_some_and(|at| at <= now) {
                 pair.take(files, pem::load(*setting, files), now);
                 changes.push(pair.problem.clone().map_or_else(|| Change::Taken(files.cert.clone()), Change::Refused));
             }

@@ -2,9 +2,10 @@
 
 use std::cell::OnceCell;
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, BufReader, BufWriter, Cursor, Read, Write};
+use std::io::{self, BufReader, BufWriter, Cursor, Read, Seek as _, Write};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_base::disk::{SystemDisk, folder_of, replace};
@@ -36,6 +37,8 @@ pub struct Storage {
     outbound: OutboundConfig,
     upload_notes: PathBuf,
     bucket: OnceCell<Bucket>,
+    held_file: Option<(PathBuf, File)>,
+    held_keys: Option<Arc<Sealer>>,
 }
 
 impl Storage {
@@ -44,7 +47,7 @@ impl Storage {
             key: config.backup.key.clone(),
             outbound: config.outbound.clone(),
             upload_notes: config.node.data_dir.join("backup-uploads"),
-            bucket: OnceCell::new(),
+            ..Self::default()
         }
     }
 
@@ -54,10 +57,32 @@ impl Storage {
     }
 
     /// Reads the keys for encrypted backups, if any are configured.
-    pub(crate) fn keys(&self) -> io::Result<Option<Sealer>> {
+    pub(crate) fn keys(&self) -> io::Result<Option<Arc<Sealer>>> {
+        if self.held_keys.is_some() {
+            return Ok(self.held_keys.clone());
+        }
         let keys = self.key.as_ref().map(sealing_key::read).transpose();
         let keys = keys.map_err(|why| io::Error::other(format!("cannot read the backup key: {why}")))?;
-        Ok(keys.map(|(newest, older)| Sealer::new(newest, &older)))
+        Ok(keys.map(|(newest, older)| Arc::new(Sealer::new(newest, &older))))
+    }
+
+    /// Keeps `file` open and its keys in memory, so that later reads need no permissions. Those reads must not overlap.
+    pub(crate) fn hold(&mut self, file: &Location) -> io::Result<()> {
+        if let Location::Path(path) = file {
+            self.held_file = Some((path.clone(), File::open(path)?));
+        }
+        let is_encrypted = self.read(file)?.1.is_some();
+        if is_encrypted {
+            self.held_keys = self.keys()?;
+        }
+        Ok(())
+    }
+
+    fn open_local(&self, path: &Path) -> io::Result<File> {
+        let Some((_, held)) = self.held_file.as_ref().filter(|(held, _)| held == path) else { return File::open(path) };
+        let mut file = held.try_clone()?;
+        file.rewind()?;
+        Ok(file)
     }
 
     fn bucket(&self, name: &str) -> io::Result<&Bucket> {
@@ -102,7 +127,7 @@ impl Storage {
     /// The file's bytes, and its cluster if it is encrypted.
     fn read(&self, file: &Location) -> io::Result<(Box<dyn Read + '_>, Option<ClusterId>)> {
         let mut input: Box<dyn Read> = match file {
-            Location::Path(path) => Box::new(BufReader::new(File::open(path)?)),
+            Location::Path(path) => Box::new(BufReader::new(self.open_local(path)?)),
             Location::S3 { bucket, key } => Box::new(self.bucket(bucket)?.read(key)),
         };
         let label = read_up_to(&mut input, LABEL_BYTES)?;
@@ -123,7 +148,8 @@ impl Storage {
         let (mut input, label) = self.read(file)?;
         if label.is_some() {
             let missing = || io::Error::other("the backup is encrypted: name its key, as in --backup-key file:PATH");
-            input = Box::new(Decryptor::open(input, &self.keys()?.ok_or_else(missing)?)?);
+            let keys = self.keys()?.ok_or_else(missing)?;
+            input = Box::new(Decryptor::open(input, &keys)?);
         }
         Reader::open(input)
     }

@@ -53,6 +53,12 @@ impl Expiry {
     }
 
     pub fn warning(&self, now: UnixMillis) -> Option<CertificateWarning> {
+        let format = |time| rfc3339(time).replace(".000000", "");
+        if self.kind == Kind::File && now < self.validity.from {
+            let time = format(self.validity.from);
+            let text = format!("the certificate in {} is not valid before {time}: check the clock", self.name);
+            return Some(CertificateWarning { text, is_local: true });
+        }
         if !self.is_near(now) {
             return None;
         }
@@ -65,7 +71,7 @@ impl Expiry {
             Kind::Bridge => (format!("of bridge {name}"), "replace it with `rookery link update`"),
         };
         let verb = if self.validity.until < now { "expired" } else { "expires" };
-        let time = rfc3339(self.validity.until).replace(".000000", "");
+        let time = format(self.validity.until);
         Some(CertificateWarning {
             text: format!("the certificate {subject} {verb} at {time}: {advice}"),
             is_local: matches!(self.kind, Kind::Node | Kind::File),
@@ -148,6 +154,14 @@ mod tests {
 
     fn lasting(kind: Kind, days: u64) -> Expiry {
         Expiry { kind, name: "x".into(), validity: Validity { from: UnixMillis(0), until: UnixMillis(days * DAY_MS) } }
+    }
+
+    #[test]
+    fn a_file_that_is_not_valid_yet_has_a_warning() {
+        let mut file = lasting(Kind::File, 90);
+        file.validity.from = UnixMillis(DAY_MS);
+        assert!(file.warning(UnixMillis(0)).unwrap().text.contains("is not valid before 1970-01-02"));
+        assert!(file.warning(UnixMillis(DAY_MS)).is_none());
     }
 
     #[test]

@@ -25,7 +25,7 @@ use rookery_telemetry::tell;
 
 use super::backup::{authority_for, retained, sealed_for};
 use super::bootstrap::Founded;
-use super::restore::{Choices, Contents, restore};
+use super::restore::{Choices, Contents, OpenBackup, restore};
 use super::{NodeError, sealing_key};
 use crate::replicas::stores::Stores;
 
@@ -123,7 +123,7 @@ fn begin_anew(
     let data = &config.node.data_dir;
     let aside = set_aside(data, clock.wall()).map_err(NodeError::Files)?;
     let backup = data.join(BACKUP);
-    let (founded, contents) = restore(config, clock, rng, &backup, choices)?;
+    let (founded, contents) = restore(config, clock, rng, &OpenBackup::find(config, &backup)?, choices)?;
     fs::remove_file(&backup).map_err(NodeError::Files)?;
     Ok((founded, Recovered { contents, aside }))
 }

@@ -154,7 +154,29 @@ fn authority(storage: &Storage, backup: &Location, rng: &SharedRng) -> Result<Op
     Ok(Some(ca.map_err(io::Error::other)?))
 }
 
-/// Makes a cluster from `backup`, a file or directory on this machine or in S3. Writes the data folder.
+/// A backup that stays readable after the process has switched to another user.
+pub struct OpenBackup {
+    storage: Storage,
+    file: Location,
+}
+
+impl OpenBackup {
+    /// Opens `given`, a file or directory on this machine or in S3.
+    ///
+    /// # Errors
+    /// There is no such backup, or it or its key cannot be read.
+    pub fn find(config: &Config, given: &Path) -> Result<Self, NodeError> {
+        let mut storage = Storage::of_node(config);
+        let found = Location::parse(given).map_err(io::Error::other).and_then(|it| backups::find(&storage, &it));
+        let file = found.map_err(|error| NodeError::Backup { file: given.to_owned(), error: error.into() })?;
+        storage
+            .hold(&file)
+            .map_err(|error| NodeError::Backup { file: file.to_string().into(), error: error.into() })?;
+        Ok(Self { storage, file })
+    }
+}
+
+/// Makes a cluster from `backup`. Writes the data folder.
 ///
 /// # Errors
 /// Nothing was written: the backup cannot be used, or the data folder is not empty.
@@ -163,16 +185,14 @@ pub fn restore(
     config: &Config,
     clock: &SharedClock,
     rng: &SharedRng,
-    backup: &Path,
+    backup: &OpenBackup,
     choices: Choices,
 ) -> Result<(Founded, Contents), NodeError> {
     let data = &config.node.data_dir;
     if data.join(bootstrap::FOUNDING).exists() {
         return Err(NodeError::NotEmpty { data: data.clone(), name: bootstrap::FOUNDING });
     }
-    let storage = &Storage::of_node(config);
-    let found = Location::parse(backup).map_err(io::Error::other).and_then(|given| backups::find(storage, &given));
-    let backup = &found.map_err(|error| NodeError::Backup { file: backup.to_owned(), error: error.into() })?;
+    let OpenBackup { storage, file: backup } = backup;
     let named = |error| NodeError::Backup { file: backup.to_string().into(), error };
     let contents = check(storage, backup).map_err(named)?;
     let ca = if choices.new_authority { None } else { authority(storage, backup, rng).map_err(named)? };

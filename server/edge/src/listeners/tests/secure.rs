@@ -110,7 +110,8 @@ async fn a_new_certificate_is_for_new_connections_and_no_ticket_goes_past_it() {
         let stranger = Arc::new(stranger);
         assert!(admitted(&world, "stranger", &stranger).await.is_err(), "signed by an authority that it does not know");
 
-        world.resolver.set_files(Some(&ServerCertificate::from_pem(&issued.chain_pem, &issued.key_pem).unwrap()), &[]);
+        let file = ServerCertificate::from_pem(&issued.chain_pem, &issued.key_pem).unwrap();
+        world.resolver.set_files(Some(&file), &[], file.validity.from);
         world.tls.renew().unwrap();
         assert!(admitted(&world, "again", &config).await.is_err(), "a ticket would have let it in");
         let new = admitted(&world, "stranger", &stranger).await.unwrap();

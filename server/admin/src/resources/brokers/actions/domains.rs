@@ -52,8 +52,11 @@ fn check_unreserved(caller: &Caller, domain: &str) -> ApiResult<()> {
     if domain == shared || domain.ends_with(&format!(".{shared}")) {
         return Err(ApiError::invalid(format!("a custom domain must be outside {shared} (node.domain)")));
     }
-    let mut addresses = caller.state.nodes().filter_map(|node| node.card.addresses.peer.rsplit_once(':'));
-    if domain == "localhost" || !is_certifiable(domain) || addresses.any(|(host, _)| host.eq_ignore_ascii_case(domain))
+    let addresses = caller.state.nodes().filter_map(|node| node.card.addresses.peer.rsplit_once(':'));
+    let mut hosts = addresses.map(|(host, _)| host).chain(caller.endpoint.names.iter().map(String::as_str));
+    if domain == "localhost"
+        || !is_certifiable(domain)
+        || hosts.any(|host| host.trim_end_matches('.').eq_ignore_ascii_case(domain))
     {
         return Err(ApiError::invalid(format!(
             "{domain} is a name of a node, which the clients of all brokers can use"
