@@ -64,8 +64,11 @@ async fn each_message_counts_once_through_restarts_with_and_without_a_majority()
     cluster.start_again().await.expect("starts");
     reaches(&cluster, "days", "received_messages", 12).await;
 
-    publish(&cluster, 1, 6).await;
-    for node in [2, 3] {
+    // A leader would keep its last batch in its own log, and commit it after the restart.
+    let metrics = get(&cluster.info().node(1).http, "/metrics").await.expect("responds");
+    let (follower, other) = if metrics.contains(r#"rookery_raft_leads{group="0"} 1"#) { (2, 1) } else { (1, 2) };
+    publish(&cluster, follower, 6).await;
+    for node in [3, other] {
         cluster.kill(node).await.expect("dies");
     }
     cluster.stop().await.expect("stops");
