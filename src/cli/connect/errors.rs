@@ -8,12 +8,12 @@ use crate::cli::Failure;
 
 /// The endpoint, and why it was not reached.
 pub(super) fn cause(endpoint: &Endpoint, error: &tonic::transport::Error) -> String {
-    // The outermost error says only "transport error". The cause is at the end of the chain.
-    let mut cause: &dyn std::error::Error = error;
-    while let Some(source) = cause.source() {
-        cause = source;
-    }
-    format!("{}: {cause}", endpoint.uri())
+    format!("{}: {}", endpoint.uri(), first_cause(error))
+}
+
+/// The innermost error. The outer ones say only something like "transport error".
+pub(crate) fn first_cause(error: &dyn std::error::Error) -> String {
+    error.source().map_or_else(|| error.to_string(), first_cause)
 }
 
 /// Names each endpoint, because one that is switched off must not hide another's wrong certificate.

@@ -16,6 +16,7 @@ use rookery_edge::client::{Client, ClientError, Event, Options, ServerUrl, Trust
 use serde_json::json;
 
 use crate::cli::Failure;
+use crate::cli::connect::errors::first_cause;
 use crate::cli::connect::{read_file, variable};
 use crate::cli::explain::explain;
 use crate::cli::output::{self, Output};
@@ -204,10 +205,11 @@ async fn post(request: &reqwest::RequestBuilder, readings: &[Reading]) -> Result
     let mut tries = 0;
     loop {
         let request = request.try_clone().ok_or_else(|| Failure::usage("the URL or the key is malformed"))?;
-        let answer = request.body(body.clone()).send().await.map_err(|error| {
-            let cause = std::iter::successors(Some(&error as &dyn std::error::Error), |it| it.source()).last();
-            Failure::unknown(format!("{error}: {}", cause.map(ToString::to_string).unwrap_or_default()))
-        })?;
+        let answer = request
+            .body(body.clone())
+            .send()
+            .await
+            .map_err(|error| Failure::unknown(format!("{error}: {}", first_cause(&error))))?;
         let pause = answer.headers().get("retry-after").and_then(|it| it.to_str().ok()?.parse().ok()).unwrap_or(1);
         tries += 1;
         match answer.status() {

@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use crate::cli::Failure;
 use crate::cli::args::with_port;
+use crate::cli::connect::errors::first_cause;
 use crate::cli::connect::{block_on, read_file, variable};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -100,8 +101,4 @@ impl Kubernetes {
             Err(if is_refusal { Failure::refused(why) } else { Failure::unreachable(why) })
         })
     }
-}
-
-fn first_cause(error: &dyn std::error::Error) -> String {
-    error.source().map_or_else(|| error.to_string(), first_cause)
 }
