@@ -1,4 +1,4 @@
-//! Scheduled backups: which nodes make them, which one is at work, and how the last ones went.
+//! The state of scheduled backups: each node's interval, the current attempt, and the last result.
 
 use std::time::Duration;
 

@@ -40,8 +40,7 @@ pub struct Provenance {
 }
 
 impl State {
-    /// The tokens that a revocation of `ids` removes. With `cascade`, these include all that they created, directly or
-    /// through others.
+    /// The tokens that a revocation of `ids` removes. With `cascade`, that includes all their descendants.
     pub fn revoked_with(&self, ids: &[TokenId], cascade: bool) -> BTreeSet<TokenId> {
         let mut children = BTreeMap::<TokenId, Vec<TokenId>>::new();
         for token in self.tokens() {

@@ -59,7 +59,7 @@ fn owner(data: &Path) -> Result<Option<Owner>, Failure> {
     Ok(Some(Owner { user, group }))
 }
 
-/// Switches this thread, and those that it starts later, to the [`owner`]. Open the command's inputs first, because they
+/// Switches this thread to the [`owner`]. New threads inherit that user. Open the command's inputs first, because they
 /// may be readable only by root.
 pub(super) fn become_owner(data: &Path) -> Result<(), Failure> {
     let Some(owner) = owner(data)? else { return Ok(()) };

@@ -15,7 +15,7 @@ pub(in crate::cli) struct SessionContext {
 }
 
 impl SessionContext {
-    /// The context with this name or endpoint, or else the one that other commands use. An unknown endpoint gets a new one.
+    /// Finds a context by name or endpoint. The default is the current context. An unknown endpoint gets a new context.
     pub fn find(name: Option<String>, endpoint: Option<String>, ca: Option<PathBuf>) -> Result<Self, Failure> {
         let file = contexts_file()?;
         let mut contexts = Contexts::load(&file)?;

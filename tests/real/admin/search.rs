@@ -36,7 +36,7 @@ async fn clients_are_found_by_user_and_queue_and_a_trace_explains_qos_0() {
     }
     let offline = device(&cluster, 1, "d-1", "Annabel", &[("t/large", QoS::AtLeastOnce), ("t/0", QoS::AtMostOnce)]);
     offline.await.disconnect().await.expect("disconnects");
-    // It acknowledges nothing, so its messages stay in its shard.
+    // This device never acknowledges, so its messages stay queued.
     let _stalled = device(&cluster, 2, "d-2", "bob", &[("t/small", QoS::AtLeastOnce)]).await;
     let _idle = device(&cluster, 3, "d-3", "Annabel", &[("t/none", QoS::AtLeastOnce)]).await;
     until("d-1 is offline", async || list(&cluster, "--state away").await.len() == 1).await.expect("it is");

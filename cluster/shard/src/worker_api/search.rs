@@ -92,7 +92,7 @@ pub struct Ranked {
 }
 
 impl ClientSearch {
-    /// Sorts `found`, and keeps a page and one more client, which shows that there is another page.
+    /// Sorts `found`, and truncates it to one page plus one client. The extra client signals a next page.
     pub fn keep_first(&self, found: &mut Vec<Ranked>) {
         found.sort_by(|a, b| self.compare((a.value, &a.key), (b.value, &b.key)));
         found.dedup();

@@ -32,7 +32,7 @@ pub struct Doomed {
 /// The filters and orders that need a search.
 #[derive(Clone, Debug, Default, PartialEq, Args)]
 pub struct Selection {
-    /// Only those whose client ID contains this in any letter case, or that have this ID.
+    /// Search by part of a client ID (case-insensitive), or by a whole credential ID.
     #[arg(long, value_name = "TEXT")]
     search: Option<String>,
     /// Only those in this state.

@@ -27,7 +27,7 @@ impl Seen<'_> {
         problems
     }
 
-    /// One problem for each node that has one, and one for all that the cluster does not serve.
+    /// Joins each node's findings into one problem. Unavailable homes, shards and retained messages form another.
     fn outages(&self, ready: &Readiness) -> Vec<String> {
         let unready = ready.as_ref().err().filter(|why| *why != DRAINED || self.state.drain_of(self.own).is_none());
         let mut problems = Vec::new();
