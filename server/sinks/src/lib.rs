@@ -1,0 +1,1 @@
+//! Writes batches of messages to PostgreSQL and Kafka.
