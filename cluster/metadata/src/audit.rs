@@ -2,8 +2,8 @@
 //! keeps the last ones; administrators export what they want to keep longer.
 //!
 //! Since [`Level::TENANT_SHARES`], a record counts for its author: what the API token that caused it covers. When a
-//! namespace or account is at its limit, a new record replaces that tenant's oldest record. So one tenant cannot remove
-//! the last [`MAX_AUDIT_RECORDS`] records of everybody else.
+//! broker, namespace or account is at its limit, a new record replaces that tenant's oldest record. So one tenant
+//! cannot remove the last [`MAX_AUDIT_RECORDS`] records of everybody else.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -66,7 +66,7 @@ pub struct Origin {
     pub protocol: AdminProtocol,
     /// The person who has signed in, if any.
     pub person: Option<Box<Person>>,
-    /// Their API token covers only one broker.
+    /// Their API token or ingest key covers only one broker.
     pub has_one_broker: bool,
 }
 

@@ -149,6 +149,34 @@ fn a_tenant_replaces_its_own_audit_records() {
 }
 
 #[test]
+fn a_credential_for_one_broker_replaces_its_own_audit_records() {
+    const SHARE: usize = MAX_AUDIT_RECORDS / 4;
+    let mut log = two_namespaces(Level::LATEST);
+    let write = |log: &mut Log, broker, has_one_broker, count| {
+        let event = AuditEvent {
+            origin: Origin { has_one_broker, ..Origin::default() },
+            account: Some(ACCOUNT),
+            namespace: Some(NAMESPACE),
+            broker: Some(BrokerId(broker)),
+            ..AuditEvent::default()
+        };
+        let note = CommandBody::Administer(Administer::Note { event, ended: Ended::Done });
+        (0..count).for_each(|_| log.done(note.clone()));
+    };
+    let kept = |log: &Log| Vec::from_iter(log.state.audit_after(0).map(|(number, _)| number));
+    // The namespace's admin changes the busy broker, and a neighbour changes its own.
+    write(&mut log, 1, false, 1);
+    write(&mut log, 2, true, 1);
+    write(&mut log, 1, true, SHARE);
+    log.state = State::from_snapshot(&log.state.snapshot()).unwrap();
+    write(&mut log, 1, true, 5);
+    assert_eq!(kept(&log)[..3], [1, 2, 8]);
+    write(&mut log, 3, true, SHARE);
+    write(&mut log, 4, true, 5);
+    assert_eq!((kept(&log)[0], kept(&log).len()), (1, 1 + 2 * SHARE), "several brokers leave half of the log");
+}
+
+#[test]
 fn a_tenant_cannot_push_out_the_requests_of_others() {
     let mut log = two_namespaces(Level::TENANT_SHARES);
     log.created(token(1, Scope::Account(ACCOUNT), Some(1)));

@@ -46,7 +46,7 @@ impl Identity {
         };
         if state.level() >= Level::SIGN_IN {
             origin.person = self.person.clone().map(Box::new);
-            origin.has_one_broker = self.grant.broker.is_some();
+            origin.has_one_broker = self.grant.broker.is_some() || self.key.is_some();
         }
         origin
     }
