@@ -51,13 +51,3 @@ pub fn substring(search: &str) -> ApiResult<Substring> {
     }
     Ok(Substring::new(search))
 }
-
-/// Parses a field that is empty or one of some words.
-pub fn choice<T: Copy>(field: &str, given: &str, choices: &[(&str, T)]) -> ApiResult<Option<T>> {
-    let found = choices.iter().find(|(word, _)| *word == given).map(|(_, value)| *value);
-    if found.is_none() && !given.is_empty() {
-        let words = Vec::from_iter(choices.iter().map(|(word, _)| *word)).join(", ");
-        return Err(ApiError::invalid(format!("{field} must be one of {words}, not {given:?}")));
-    }
-    Ok(found)
-}

@@ -7,7 +7,8 @@ use rookery_base::text::Substring;
 use rookery_metadata::{AuditRecord, Ended};
 use rookery_proto::admin;
 
-use crate::api::search::{choice, substring};
+use crate::api::parse::word;
+use crate::api::search::substring;
 use crate::api::time::from_rfc3339;
 use crate::api::{ApiError, ApiResult};
 
@@ -23,7 +24,7 @@ impl Filter {
         Ok(Self {
             text: substring(&r.search)?,
             who: r.who.clone(),
-            is_refused: choice("outcome", &r.outcome, &[("done", false), ("refused", true)])?,
+            is_refused: word("outcome", &r.outcome, &[("done", false), ("refused", true)])?,
             period: time("since", &r.since, 0)?..time("until", &r.until, u64::MAX)?,
         })
     }

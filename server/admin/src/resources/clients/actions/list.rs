@@ -12,7 +12,8 @@ use rookery_shard::worker_api::{
 };
 
 use super::{Owners, message, page_length, responsive, user_names};
-use crate::api::search::{choice, substring};
+use crate::api::parse::word;
+use crate::api::search::substring;
 use crate::api::{Access, ApiError, ApiResult, Call, Caller};
 
 const ORDERS: [(&str, ClientOrder); 5] = [
@@ -58,8 +59,8 @@ fn parse(r: &admin::ListClientsRequest) -> ApiResult<ClientSearch> {
         page: ClientsWanted { prefix: r.prefix.as_str().into(), most: page_length(r.limit)?, ..<_>::default() },
         text: r.search.clone(),
         owners: if r.user.is_empty() { Vec::new() } else { owners_named(&r.user).into() },
-        is_connected: choice("state", &r.state, &[("connected", true), ("away", false)])?,
-        order: choice("sort", &r.sort, &ORDERS)?.unwrap_or_default(),
+        is_connected: word("state", &r.state, &[("connected", true), ("away", false)])?,
+        order: word("sort", &r.sort, &ORDERS)?.unwrap_or_default(),
         reverse: r.reverse,
         ..ClientSearch::default()
     };

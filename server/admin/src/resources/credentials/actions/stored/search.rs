@@ -7,7 +7,8 @@ use rookery_edge::auth::{is_stored_revoked, stored_id};
 use rookery_metadata::{Position, State, StoredCredential, TextHash};
 use rookery_proto::admin;
 
-use crate::api::search::{choice, substring};
+use crate::api::parse::word;
+use crate::api::search::substring;
 use crate::api::{ApiResult, Listed, Page};
 
 type Row<'a> = (&'a TextHash, &'a StoredCredential);
@@ -38,8 +39,8 @@ impl<'r> Search<'r> {
     pub fn parse(request: &'r admin::ListCredentialsRequest) -> ApiResult<Option<Self>> {
         let states = [("valid", Validity::Valid), ("expired", Validity::Expired), ("revoked", Validity::Revoked)];
         let orders = [("client_id", Order::ClientId), ("issued", Order::Issued), ("expires", Order::Expires)];
-        let validity = choice("state", &request.state, &states)?;
-        let order = choice("sort", &request.sort, &orders)?;
+        let validity = word("state", &request.state, &states)?;
+        let order = word("sort", &request.sort, &orders)?;
         if request.search.is_empty() && validity.is_none() && order.is_none() && !request.reverse {
             return Ok(None);
         }
