@@ -42,11 +42,6 @@ impl<K: Ord + Clone, T: Ord + Clone> Throttle<K, T> {
         full.is_some_and(|mut full| self.rate.turn(&mut full, now) != Some(Duration::ZERO))
     }
 
-    /// Whether no event was ever counted.
-    pub fn is_empty(&self) -> bool {
-        self.known.lock().is_empty()
-    }
-
     /// Takes the last event back.
     pub fn forgive(&self, tenant: T, key: K) {
         if let Some(full) = self.known.lock().get_mut(&(tenant, key)) {

@@ -1,10 +1,7 @@
 //! Wrong passwords, and the cost of hashes.
 
-use std::time::Duration;
-
 use futures_util::future::join_all;
 use rookery_broker::mqtt::codec::ReasonCode;
-use tokio::time::timeout;
 
 use super::*;
 use crate::dev::until;
@@ -21,15 +18,13 @@ async fn guesses_are_slowed_and_the_device_at_the_same_address_still_logs_in() {
     admin(&cluster, &format!("user create quick --hash {MD5}")).await;
     let attack = async |user: &str| {
         let device = async || log_in(&cluster, 1, &format!("{user}-device {user} sésame")).await;
-        let guess = async |n: u32| refusal(log_in(&cluster, 1, &format!("{user}-device {user} guess-{n}")).await);
-        device().await.expect("its password is cached from now on");
-        join_all((0..12).map(&guess)).await;
-        // A slow machine cannot fail this: it only delays the answers further.
-        let early = Duration::from_secs(1);
-        let (wrong, right) = tokio::join!(timeout(early, guess(12)), timeout(early, device()));
-        assert!(wrong.is_err() && right.is_err(), "an early answer tells whether a guess for {user} is right");
-        let (guesses, admitted) = tokio::join!(join_all((0..30).map(&guess)), device());
-        assert_eq!(guesses, [ReasonCode::NOT_AUTHORIZED; 30]);
+        let guess = async |n: usize| refusal(log_in(&cluster, 1, &format!("guesser-{n} {user} guess-{n}")).await);
+        device().await.expect("it is known from now on");
+        join_all((0..11).map(&guess)).await;
+        let (guesses, admitted) = tokio::join!(join_all((100..200).map(&guess)), device());
+        let unchecked = guesses.iter().filter(|code| **code == ReasonCode::SERVER_BUSY).count();
+        assert!(unchecked > 50, "{guesses:?}");
+        log_in(&cluster, 1, &format!("{user}-new {user} sésame")).await.expect("has the next turn");
         admitted.expect("is not locked out");
     };
     tokio::join!(attack("slow"), attack("quick"));

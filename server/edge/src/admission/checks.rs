@@ -13,7 +13,6 @@ use rookery_broker::core::{AuthRequest, ConnKey};
 use rookery_broker::{Mail, Mailbox};
 
 use super::Admission;
-use super::guesses::DELAY;
 use crate::auth::{Denied, Verifier};
 
 /// Tasks that check tokens at one time. A check costs about 30 microseconds of CPU time.
@@ -53,7 +52,7 @@ pub(super) struct Check {
     pub(super) request: AuthRequest,
     /// This node's copy of the metadata was brought up to date for this check.
     pub(super) caught_up: bool,
-    /// A server outside the cluster was asked for this check.
+    /// A server outside the cluster was asked for this check, or its password was hashed.
     pub(super) asked: bool,
     holder: Holder,
     _permit: Permit,
@@ -118,21 +117,8 @@ impl Checks {
 
 impl Admission {
     /// Checks a token in the background and posts the result to the worker. `asked`: a server outside the cluster was
-    /// asked, and its answer is known now.
+    /// asked or the password was hashed, and the result is known now.
     pub fn check_later(self: Arc<Self>, answer: Arc<Mailbox>, conn: ConnKey, request: AuthRequest, asked: bool) {
-        if !asked && let Some(place) = self.must_wait(&request) {
-            // One task for each waiting client; `place` bounds them.
-            self.handshakes.clone().spawn(async move {
-                tokio::time::sleep(DELAY).await;
-                drop(place);
-                self.queue_check(answer, conn, request, asked);
-            });
-        } else {
-            self.queue_check(answer, conn, request, asked);
-        }
-    }
-
-    fn queue_check(self: Arc<Self>, answer: Arc<Mailbox>, conn: ConnKey, request: AuthRequest, asked: bool) {
         let holder = self.holder_of(&request);
         match self.checks.room(holder, &request) {
             Some(_permit) => self.enqueue(Check { answer, conn, request, caught_up: false, asked, holder, _permit }),
@@ -181,7 +167,7 @@ impl Admission {
     /// The answer to one check. `None` if newer metadata or a server outside the cluster may admit the client: then the check
     /// runs again.
     fn conclude(self: Arc<Self>, check: Check) -> Option<(Arc<Mailbox>, Mail)> {
-        let result = self.verify(&check.request);
+        let result = self.verify(&check.request, check.asked);
         // The default broker's login server must not get a token of another broker whose key is new.
         let has_token = check.request.password.as_ref().is_some_and(|it| it.starts_with(b"eyJ"));
         let may_leak = check.request.is_default && has_token && matches!(result, Err(Denied::NotAsked));

@@ -109,7 +109,7 @@ impl Admission {
             let still_good = |state: &State, _, _: &str, now| {
                 decided.clone().and_then(|it| it.still_admitted(state, now).map(|()| it))
             };
-            let result = self.check(&request, still_good).map_err(|denied| self.refuse(&request, &denied));
+            let result = self.check(&request, false, still_good).map_err(|denied| self.refuse(&request, &denied));
             answer.post(Mail::Authenticated { conn, result });
         });
         None

@@ -95,21 +95,18 @@ impl Admission {
         if request.certificates.is_some() {
             return None;
         }
-        if self.must_wait(request).is_some() {
-            return None;
-        }
         let known = |state: &State, expected, token: &str, now| {
             let may_check = || self.checks.comes_alone(self.clock.now());
             self.verifier.recognise(state, expected, token, now, may_check).ok_or(Denied::Unknown)
         };
-        self.check(request, known).ok()
+        self.check(request, false, known).ok()
     }
 
     /// Checks a credential on a thread for handshakes. The caller bounds how many run at a time.
     pub async fn check_apart(self: Arc<Self>, request: AuthRequest) -> Result<Admitted, Denied> {
         let threads = self.handshakes.clone();
         // The runtime for handshakes is there as long as the node.
-        threads.spawn(async move { self.verify(&request) }).await.unwrap_or(Err(Denied::Unknown))
+        threads.spawn(async move { self.verify(&request, false) }).await.unwrap_or(Err(Denied::Unknown))
     }
 
     /// Fetches key sets and revocation lists again while this node leads the metadata. Runs until it is dropped.
@@ -123,13 +120,15 @@ impl Admission {
         self.catch_up.run().await
     }
 
-    fn verify(&self, request: &AuthRequest) -> Result<Admitted, Denied> {
-        self.check(request, |state, expected, token, now| self.verifier.verify(state, expected, token, now))
+    fn verify(&self, request: &AuthRequest, had_turn: bool) -> Result<Admitted, Denied> {
+        self.check(request, had_turn, |state, expected, token, now| self.verifier.verify(state, expected, token, now))
     }
 
+    /// `had_turn`: the password has passed [`Guesses::pace`].
     fn check(
         &self,
         request: &AuthRequest,
+        had_turn: bool,
         verify: impl Fn(&State, Option<BrokerId>, &str, UnixMillis) -> Result<Verified, Denied>,
     ) -> Result<Admitted, Denied> {
         let state = self.metadata.view();
@@ -159,7 +158,7 @@ impl Admission {
         };
         let verified = match (issued, named) {
             (Err(denied), Some(broker)) if denied.is_foreign() => {
-                self.identify(&state, broker, request, denied, now)?
+                self.identify(&state, broker, request, had_turn, denied, now)?
             }
             (issued, _) => issued?,
         };

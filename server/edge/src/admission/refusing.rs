@@ -58,7 +58,7 @@ fn kind_of(denied: &Denied) -> Kind {
         Denied::Expired | Denied::NotYetValid => Kind::EXPIRED,
         Denied::Revoked => Kind::REVOKED,
         Denied::NoCertificate | Denied::BadCertificate(_) => Kind::CERTIFICATE,
-        Denied::User(_) => Kind::USER,
+        Denied::User(_) | Denied::Throttled => Kind::USER,
         Denied::OtherClient | Denied::BadClientId(_) | Denied::NoClientId | Denied::ReservedClientId => Kind::CLIENT_ID,
         Denied::UnknownLoginKey
         | Denied::BadClaims(_)

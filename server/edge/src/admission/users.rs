@@ -7,18 +7,19 @@ use rookery_base::clock::{SharedClock, UnixMillis};
 use rookery_base::headroom::Headroom;
 use rookery_base::ids::BrokerId;
 use rookery_base::quota::{Limits, Permit, Quota};
-use rookery_base::topics::mix;
 use rookery_broker::Mail;
 use rookery_broker::core::AuthRequest;
 use rookery_metadata::{AuthType, State};
 
 use super::Admission;
 use super::checks::{Check, kib_of};
+use super::guesses::digest;
 use super::hashing::Hashing;
 use super::rules::{client_id_of_user, shown};
 use super::upgrades::Upgrades;
 use crate::auth::{Denied, GoodPasswords, PasswordHash, Verified, anonymous, user};
 use crate::logins::TURN;
+use crate::throttle::network;
 
 /// KiB of the CONNECTs that wait for a slow hash. A usual one counts as one.
 const WAITING: Limits = Limits { node: 131_072, broker: 65_536, ..Limits::NONE };
@@ -64,6 +65,7 @@ impl Admission {
         state: &State,
         broker: BrokerId,
         request: &AuthRequest,
+        had_turn: bool,
         denied: Denied,
         now: UnixMillis,
     ) -> Result<Verified, Denied> {
@@ -78,7 +80,7 @@ impl Admission {
             });
         let verified = if let Some(found) = state.user(broker, name) {
             let hash = found.hash.as_deref().ok_or(Denied::User("this user has no password"))?;
-            self.check_password(hash, request, denied)?;
+            self.check_password(broker, hash, request, had_turn, denied)?;
             self.passwords.upgrades.consider(&self.metadata, state, broker, name, password);
             let certified =
                 (state.auth_type(broker) == AuthType::Both).then(|| shown(state, broker, request, now)).transpose()?;
@@ -95,21 +97,37 @@ impl Admission {
         verified.still_admitted(state, now).map(|()| verified)
     }
 
-    fn check_password(&self, hash: &str, request: &AuthRequest, denied: Denied) -> Result<(), Denied> {
+    fn check_password(
+        &self,
+        broker: BrokerId,
+        hash: &str,
+        request: &AuthRequest,
+        had_turn: bool,
+        denied: Denied,
+    ) -> Result<(), Denied> {
         let password = request.password.as_deref().unwrap_or_default();
-        match denied {
+        let source = self.guesses.source(broker, hash, request);
+        let now = self.clock.now();
+        if !had_turn && self.guesses.needs_turn(source, now) {
+            return Err(Denied::NotHashed);
+        }
+        let verdict = match denied {
             _ if self.passwords.good.has(hash, password) => Ok(()),
-            Denied::Unknown => Err(denied),
+            Denied::Unknown => return Err(denied),
             _ if PasswordHash::parse(hash).is_ok_and(|it| it.is_slow()) => Err(Denied::NotHashed),
             _ if self.passwords.good.check(hash, password) => Ok(()),
-            _ => {
-                self.count_guess(request);
-                Err(WRONG_PASSWORD)
-            }
+            _ => Err(WRONG_PASSWORD),
+        };
+        if verdict.is_ok() {
+            self.guesses.trust(source, request);
+        } else {
+            // It counts before a slow hash, because the delay already tells that it is not the cached password.
+            self.guesses.count(source, request, now);
         }
+        verdict
     }
 
-    /// Checks a password with a slow hash when its turn comes. If it is right, `check` runs again.
+    /// Checks a password with a slow hash, or from the address of a guesser, when its turn comes. If it is right, `check` runs again.
     pub(super) fn hash_later(self: Arc<Self>, broker: BrokerId, check: Check) {
         // Without the permit of `check`: clients of other brokers may need that.
         let Check { answer, conn, request, .. } = check;
@@ -120,21 +138,32 @@ impl Admission {
         // One task for each waiting client; `waiting` bounds them, and each has a time limit.
         self.handshakes.clone().spawn(async move {
             let request = Arc::new(request);
-            match tokio::time::timeout(TURN, self.hash(broker, &request, waiting)).await.unwrap_or(Err(Denied::Busy)) {
+            match self.hash_in_turn(broker, &request, waiting).await {
                 Ok(()) => self.check_later(answer, conn, Arc::unwrap_or_clone(request), true),
-                Err(denied) => {
-                    // A client that hangs up early has still learnt that its password is not the cached one.
-                    if denied == WRONG_PASSWORD || request.is_abandoned() {
-                        self.count_guess(&request);
-                    }
-                    answer.post(Mail::Authenticated { conn, result: Err(self.refuse(&request, &denied)) });
-                }
+                Err(denied) => answer.post(Mail::Authenticated { conn, result: Err(self.refuse(&request, &denied)) }),
             }
         });
     }
 
+    async fn hash_in_turn(&self, broker: BrokerId, request: &Arc<AuthRequest>, waiting: Permit) -> Result<(), Denied> {
+        let source = self.guesses.source(broker, &self.stored_hash(broker, request)?, request);
+        let hash = async {
+            tokio::time::timeout(TURN, self.hash(broker, request, waiting)).await.unwrap_or(Err(Denied::Busy))
+        };
+        self.guesses.pace(source, request, self.clock.now(), hash).await
+    }
+
+    fn stored_hash(&self, broker: BrokerId, request: &AuthRequest) -> Result<String, Denied> {
+        let name = request.user_name.as_deref().unwrap_or_default();
+        self.metadata
+            .view()
+            .user(broker, name)
+            .and_then(|user| user.hash.as_deref().map(str::to_owned))
+            .ok_or(WRONG_PASSWORD)
+    }
+
     /// Takes the memory for a login that waits, if the broker has enough left.
-    pub(super) fn waiting_place(&self, broker: BrokerId, request: &AuthRequest) -> Option<Permit> {
+    fn waiting_place(&self, broker: BrokerId, request: &AuthRequest) -> Option<Permit> {
         let holder = self.metadata.view().holder(broker).client(&address_group(request.from.ip()));
         self.passwords.waiting.try_take(holder, kib_of(request)).ok()
     }
@@ -144,7 +173,7 @@ impl Admission {
         let group = address_group(request.from.ip());
         let holder = self.metadata.view().holder(broker);
         let _turn = self.passwords.names.take(holder.client(&(group, name)), 1).await;
-        let hash = self.metadata.view().user(broker, name).and_then(|user| user.hash.clone()).ok_or(WRONG_PASSWORD)?;
+        let hash = self.stored_hash(broker, request)?;
         let good = self.passwords.good.clone();
         // A fleet may share one user, whose password the previous client has just proved.
         if good.has(&hash, request.password.as_deref().unwrap_or_default()) {
@@ -163,11 +192,6 @@ impl Admission {
     }
 }
 
-/// One machine usually has all addresses of an IPv6 network.
 fn address_group(address: IpAddr) -> u64 {
-    let network = match address.to_canonical() {
-        IpAddr::V4(address) => address.to_bits().into(),
-        IpAddr::V6(address) => (address.to_bits() >> 64) as u64,
-    };
-    mix(network) % ADDRESS_GROUPS
+    digest(network(address)) % ADDRESS_GROUPS
 }

@@ -182,6 +182,9 @@ pub enum Denied {
     /// The queue for its check is full.
     #[error("too many clients wait for the check of their credentials")]
     Busy,
+    /// Its password got no turn among those of a guesser.
+    #[error("too many wrong passwords for this user come from this address, so this one was not checked")]
+    Throttled,
     /// The check of its password needs more memory than is free.
     #[error("this node has too little free memory to check an Argon2 hash")]
     NoMemory,
@@ -242,7 +245,7 @@ impl Denied {
                 Reason::NotAuthorized
             }
             Denied::NoScope | Denied::User(_) => Reason::NotAuthorized,
-            Denied::Busy | Denied::NoMemory => Reason::Busy,
+            Denied::Busy | Denied::Throttled | Denied::NoMemory => Reason::Busy,
             Denied::OtherClient | Denied::BadClientId(_) | Denied::NoClientId | Denied::ReservedClientId => {
                 Reason::ClientIdInvalid
             }

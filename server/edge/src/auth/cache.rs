@@ -9,7 +9,7 @@ use std::hash::Hash;
 pub(super) const OVERHEAD: usize = 256;
 
 /// A value in a [`Cache`], and the bounds of that cache.
-pub(super) trait Entry: Clone {
+pub(crate) trait Entry: Clone {
     /// Maximum number of entries in each of the two generations.
     const GENERATION: usize = 16_384;
     /// Maximum size of each of the two generations, in bytes. With usual claims, the number is reached first.
@@ -21,7 +21,7 @@ pub(super) trait Entry: Clone {
 
 /// Two generations of entries. When the young generation is full, it replaces the old one.
 #[derive(Debug)]
-pub(super) struct Cache<K, V> {
+pub(crate) struct Cache<K, V> {
     young: HashMap<K, V>,
     young_bytes: usize,
     old: HashMap<K, V>,
@@ -40,7 +40,7 @@ impl<K: Eq + Hash, V: Entry> Cache<K, V> {
     }
 
     /// Looks an entry up and moves it to the young generation, so that entries in use stay.
-    pub(super) fn get(&mut self, key: &K) -> Option<V> {
+    pub(crate) fn get(&mut self, key: &K) -> Option<V> {
         if let Some(value) = self.young.get(key) {
             return Some(value.clone());
         }
@@ -49,7 +49,7 @@ impl<K: Eq + Hash, V: Entry> Cache<K, V> {
         Some(value)
     }
 
-    pub(super) fn insert(&mut self, key: K, value: V) {
+    pub(crate) fn insert(&mut self, key: K, value: V) {
         let bytes = value.bytes();
         if self.young.len() >= V::GENERATION || self.young_bytes + bytes > V::GENERATION_BYTES {
             self.old = std::mem::take(&mut self.young);

@@ -5,7 +5,7 @@
 //! deletion, expiry), and is asked again for live connections (P2).
 
 mod admits;
-mod cache;
+pub(crate) mod cache;
 mod certificates;
 mod client_ids;
 mod expiration;
