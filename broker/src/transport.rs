@@ -59,6 +59,11 @@ impl Movable {
         self.charge.as_ref()
     }
 
+    /// Makes `charge` pay for what is read from now on, because a proxy has reused the connection for another client.
+    pub fn set_charge(&mut self, charge: Charge) {
+        self.charge = Some(charge);
+    }
+
     /// Counts its seat for `source`; `false` if the source has reached its bound.
     #[must_use]
     pub fn settle(&mut self, source: Source) -> bool {

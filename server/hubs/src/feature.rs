@@ -9,7 +9,7 @@ use rookery_base::ids::Incarnation;
 use rookery_base::threads::Threads;
 use rookery_delivery::context::Context;
 use rookery_edge::admission::settings_of;
-use rookery_edge::listeners::Visit;
+use rookery_edge::listeners::{Reroutable, Visit};
 use rookery_edge::local::Local;
 use rookery_telemetry::Page;
 use tokio::task::JoinSet;
@@ -67,7 +67,8 @@ impl HubsFeature {
             let tls = visit.is_secure().then(|| visit.certificates());
             let charge = visit.charge().clone();
             if visit.attach().is_ok() {
-                serving.serve(Box::pin(visit), from, tls, charge).await;
+                let (stream, rerouter) = Reroutable::new(visit);
+                serving.serve(Box::pin(stream), rerouter, from, tls, charge).await;
             }
         });
     }

@@ -1,6 +1,5 @@
 //! Answers the HTTP requests of one network connection: those of the REST API, and the one that begins a WebSocket.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,6 +17,7 @@ use parking_lot::Mutex;
 use rookery_base::text::prefix;
 use rookery_broker::budgets::{Charge, Payer};
 use rookery_broker::core::Transport;
+use rookery_edge::listeners::{Rerouted, Rerouter};
 use rookery_edge::read_buffer::ReadBuffer;
 use rookery_net::BoxStream;
 use rookery_webpubsub::events::{Event, Handshake, MqttConnect, Source, Verdict};
@@ -138,13 +138,22 @@ pub(super) fn hub_name(text: &str) -> Result<String, Problem> {
 impl Hubs {
     /// Serves a network connection until it ends, or has become a WebSocket. With TLS, `tls` has the client's
     /// certificates.
-    pub async fn serve(self: Arc<Self>, stream: BoxStream, from: SocketAddr, tls: Option<Vec<Bytes>>, charge: Charge) {
+    pub async fn serve(
+        self: Arc<Self>,
+        stream: BoxStream,
+        rerouter: Rerouter,
+        from: SocketAddr,
+        tls: Option<Vec<Bytes>>,
+        charge: Charge,
+    ) {
         let buffer = &ReadBuffer::new(&charge, HEAD_BYTES);
         let answer = service_fn(|request| {
             let (hubs, tls, charge, size) = (self.clone(), tls.clone(), charge.clone(), buffer.size_for(&request));
+            let routed = rerouter.check(&request);
             async move {
+                routed?;
                 let answer = Box::pin(hubs.answer_request(request, from, tls, charge)).await;
-                Ok::<_, Infallible>(match answer {
+                Ok::<_, Rerouted>(match answer {
                     Ok(answer) if answer.status().is_informational() || buffer.may_stay(size) => answer,
                     answer => last(answer.unwrap_or_else(|problem| refusal(&problem))),
                 })
@@ -153,7 +162,7 @@ impl Hubs {
         let mut server = http1::Builder::new();
         server.timer(TokioTimer::new()).header_read_timeout(IDLE).max_buf_size(HEAD_BYTES);
         if let Err(error) = server.serve_connection(TokioIo::new(stream), answer).with_upgrades().await {
-            tracing::debug!(%from, %error, "an HTTP connection to a hub has failed");
+            tracing::debug!(%from, %error, "an HTTP connection to a hub has ended");
         }
     }
 

@@ -2,6 +2,7 @@
 
 mod acme;
 mod rotation;
+mod shared_port;
 
 use std::fs;
 use std::path::Path;

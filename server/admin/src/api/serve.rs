@@ -164,7 +164,7 @@ async fn run(site: Site, port: Port, budgets: Arc<Budgets>, shutdown: impl Futur
     let acceptor = Acceptor { protocol: site.protocol, handshake: site.bounds.handshake, port, connections, budgets };
     let start = |Accepted { stream, usage, from }| {
         while tasks.try_join_next().is_some() {}
-        tasks.spawn(site.clone().serve(stream, usage, from, stop.subscribe()));
+        tasks.spawn(site.clone().serve(stream, None, usage, from, stop.subscribe()));
     };
     let steps = Budget::default();
     tokio::select! {

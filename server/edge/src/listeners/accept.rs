@@ -16,15 +16,16 @@ use rookery_broker::transport::Movable;
 use rookery_broker::{Counted, Mail, Seats, Source, Tally};
 use rookery_config::Network;
 use tokio::io::unix::AsyncFd;
-use tokio::time::{sleep, timeout_at};
+use tokio::sync::mpsc;
+use tokio::time::{sleep, timeout, timeout_at};
 
 use super::budget::Budget;
-use super::handshake::{Arrived, Shaken, shake};
+use super::handshake::{Arrived, Shaken, shake, shake_again};
 use super::lost::Lost;
 use super::naming::Names;
 use super::proxy::read_header;
 use super::tls::ClientTls;
-use super::{Bounds, Failure, ListenerStats, Refusal, Visits, Workers, bind, bytes_of, setting};
+use super::{Bounds, Failure, ListenerStats, MAX_HANDSHAKES, Refusal, Visit, Visits, Workers, bind, bytes_of, setting};
 use crate::refusals;
 
 /// Pause after an accept error. File descriptors become free when connections end.
@@ -62,12 +63,21 @@ struct Accepted {
     _handshake: Option<Counted>,
 }
 
+/// A connection whose next request is for another server than its last one.
+struct Returned {
+    visit: Visit,
+    caller: Caller,
+    worker: usize,
+}
+
 /// What is known of a connection's client. The handshakes add to it.
 struct Caller {
     from: SocketAddr,
     names: Names,
     /// See [`super::proxy::Proxied::certified`].
     certified: Option<Arc<str>>,
+    /// Whether the connection was handed over before.
+    is_counted: bool,
 }
 
 impl Listener {
@@ -79,7 +89,9 @@ impl Listener {
     }
 
     async fn accept(&self, budget: &Budget) {
+        let (returns, mut returned) = mpsc::channel(MAX_HANDSHAKES);
         let mut handshakes = FuturesUnordered::new();
+        let mut reroutings = FuturesUnordered::new();
         let mut paused = false;
         let pause = sleep(ACCEPT_PAUSE);
         tokio::pin!(pause);
@@ -89,7 +101,7 @@ impl Listener {
                     match accepted {
                         Ok(all) => {
                             let pending = self.assign(all);
-                            let receive = |accepted| catch_in(budget.meter(self.receive(accepted)));
+                            let receive = |accepted| catch_in(budget.meter(self.receive(accepted, &returns)));
                             handshakes.extend(pending.into_iter().map(receive));
                         }
                         Err(error) => {
@@ -98,6 +110,10 @@ impl Listener {
                         }
                     }
                 }
+                Some(returned) = returned.recv(), if reroutings.len() < self.bounds.handshakes => {
+                    reroutings.push(catch_in(budget.meter(self.reroute(returned, &returns))));
+                }
+                Some(_) = reroutings.next(), if !reroutings.is_empty() => {}
                 () = &mut pause, if paused => paused = false,
                 Some(_) = handshakes.next(), if !handshakes.is_empty() => {}
             }
@@ -155,6 +171,7 @@ impl Listener {
                 workers: self.workers.clone(),
             },
             certified: None,
+            is_counted: false,
         }
     }
 
@@ -185,20 +202,24 @@ impl Listener {
     }
 
     /// Performs the handshakes of a connection and posts it to its worker.
-    async fn receive(&self, accepted: Accepted) {
+    async fn receive(&self, accepted: Accepted, returns: &mpsc::Sender<Returned>) {
         let mut caller = self.caller(accepted.from);
         let deadline = sleep(self.bounds.deadline).deadline();
         let shaken = timeout_at(deadline, self.perform_handshakes(accepted, &mut caller)).await;
         match shaken.unwrap_or(Err(Failure::Timeout.into())) {
-            Ok((Shaken::Mqtt(arrived), worker)) => {
-                self.hand_over(arrived, &caller, worker, (deadline - self.bounds.deadline).elapsed());
+            Ok((shaken, worker)) => {
+                self.hand_over(shaken, caller, worker, (deadline - self.bounds.deadline).elapsed(), returns)
             }
-            Ok((Shaken::Http(visit), _)) => {
-                self.stats.lock().handed_over += 1;
-                if let Some(visits) = &self.visits {
-                    visits(visit, caller.from);
-                }
-            }
+            Err(lost) => self.count(&lost, &caller),
+        }
+    }
+
+    async fn reroute(&self, Returned { visit, mut caller, worker }: Returned, returns: &mpsc::Sender<Returned>) {
+        let charge = self.budgets.unauthenticated(bytes_of(self.transport));
+        let shaken =
+            timeout(self.bounds.deadline, shake_again(visit, charge, &self.http_paths, &mut caller.names)).await;
+        match shaken.unwrap_or(Err(Failure::Timeout.into())) {
+            Ok(shaken) => self.hand_over(shaken, caller, worker, Duration::ZERO, returns),
             Err(lost) => self.count(&lost, &caller),
         }
     }
@@ -217,8 +238,28 @@ impl Listener {
         Ok((shake(self.transport, socket, self.tls.as_deref(), &self.http_paths, &mut caller.names).await?, worker))
     }
 
-    fn hand_over(&self, arrived: Arrived, caller: &Caller, worker: usize, spent: Duration) {
-        self.workers.post(worker, Vec::from_iter(self.adopt(arrived, caller, spent)));
+    fn hand_over(
+        &self,
+        shaken: Shaken,
+        caller: Caller,
+        worker: usize,
+        spent: Duration,
+        returns: &mpsc::Sender<Returned>,
+    ) {
+        match shaken {
+            Shaken::Mqtt(arrived) => self.workers.post(worker, Vec::from_iter(self.adopt(arrived, &caller, spent))),
+            Shaken::Http(mut visit) => {
+                self.stats.lock().handed_over += u64::from(!caller.is_counted);
+                let from = caller.from;
+                let caller = Caller { is_counted: true, ..caller };
+                let returns = returns.clone();
+                // If the listener is full or has stopped, the connection closes.
+                visit.on_return = Some(Box::new(move |visit| _ = returns.try_send(Returned { visit, caller, worker })));
+                if let Some(visits) = &self.visits {
+                    visits(visit, from);
+                }
+            }
+        }
     }
 
     /// The mail with which the worker gets the connection.
@@ -228,7 +269,7 @@ impl Listener {
             self.count(&Failure::Gone.into(), caller);
             return None;
         }
-        {
+        if !caller.is_counted {
             let mut stats = self.stats.lock();
             stats.handed_over += 1;
             stats.resumed += u64::from(resumed);

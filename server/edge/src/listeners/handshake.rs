@@ -3,6 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
+use rookery_broker::budgets::Charge;
 use rookery_broker::core::Transport;
 use rookery_broker::tls::TlsStream;
 use rookery_broker::transport::{Incoming, Movable};
@@ -46,31 +47,58 @@ pub(super) async fn shake(
     names: &mut Names,
 ) -> Result<Shaken, Lost> {
     let charge = socket.charge().ok_or(Failure::Gone)?.clone();
-    let visit = |stream, read| {
-        Visit::new(stream, read, charge.clone()).map(Shaken::Http).map_err(|_| Lost::Failed(Failure::Gone))
-    };
-    Ok(Shaken::Mqtt(match transport {
-        Transport::Tcp | Transport::Http => Arrived::tcp(socket),
+    match transport {
+        Transport::Tcp | Transport::Http => Ok(Shaken::Mqtt(Arrived::tcp(socket))),
         Transport::Tls => {
             let stream = secure(transport, socket, tls, names).await?;
             let resumed = resumed(&stream);
-            Arrived { incoming: Incoming::Tls(Box::new(stream)), resumed }
+            Ok(Shaken::Mqtt(Arrived { incoming: Incoming::Tls(Box::new(stream)), resumed }))
         }
         Transport::Ws => {
-            let (stream, server_name) = match request(&mut socket, None, http_paths).await? {
-                Request::Mqtt(answer) => accept(socket, answer, &charge).await?,
-                Request::Http(read) => return visit(Stream::Plain(socket), read),
-            };
-            names.own = server_name;
-            Arrived { incoming: Incoming::Ws(Box::new(stream)), resumed: false }
+            let request = request(&mut socket, None, http_paths).await?;
+            route(Stream::Plain(socket), request, charge, names).await
         }
         Transport::Wss => {
             let mut stream = secure(transport, socket, tls, names).await?;
+            let request = request(&mut stream, names.own.clone(), http_paths).await?;
+            route(Stream::Secure(Box::new(stream)), request, charge, names).await
+        }
+    }
+}
+
+/// As [`shake`], for a connection that an HTTP server has returned with the whole head of a request. That request may be
+/// from another tenant, so `charge` replaces the earlier one.
+pub(super) async fn shake_again(
+    mut visit: Visit,
+    charge: Charge,
+    http_paths: &[&str],
+    names: &mut Names,
+) -> Result<Shaken, Lost> {
+    visit.set_charge(charge.clone());
+    visit.attach().map_err(|_| Failure::Gone)?;
+    let (stream, read) = visit.into_parts();
+    charge.received(read.len()).map_err(|_| Failure::Gone)?;
+    let request = match request(&mut &read[..], names.own.clone(), http_paths).await? {
+        Request::Http(_) => Request::Http(read.into()),
+        mqtt @ Request::Mqtt(_) => mqtt,
+    };
+    route(stream, request, charge, names).await
+}
+
+async fn route(stream: Stream, request: Request, charge: Charge, names: &mut Names) -> Result<Shaken, Lost> {
+    let answer = match request {
+        Request::Mqtt(answer) => answer,
+        Request::Http(read) => return Ok(Shaken::Http(Visit::new(stream, read, charge).map_err(|_| Failure::Gone)?)),
+    };
+    Ok(Shaken::Mqtt(match stream {
+        Stream::Plain(socket) => {
+            let (stream, server_name) = accept(socket, answer, &charge).await?;
+            names.own = server_name;
+            Arrived { incoming: Incoming::Ws(Box::new(stream)), resumed: false }
+        }
+        Stream::Secure(stream) => {
             let resumed = resumed(&stream);
-            let (stream, server_name) = match request(&mut stream, names.own.clone(), http_paths).await? {
-                Request::Mqtt(answer) => accept(stream, answer, &charge).await?,
-                Request::Http(read) => return visit(Stream::Secure(Box::new(stream)), read),
-            };
+            let (stream, server_name) = accept(*stream, answer, &charge).await?;
             names.own = server_name;
             Arrived { incoming: Incoming::Wss(Box::new(stream)), resumed }
         }

@@ -13,6 +13,7 @@ pub mod pem;
 pub mod proxy;
 mod records;
 pub mod reload;
+mod reroute;
 mod stats;
 pub mod tls;
 pub mod upgrade;
@@ -39,6 +40,7 @@ use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
 
 use self::accept::Listener;
+pub use self::reroute::{Reroutable, Rerouted, Rerouter};
 pub use self::stats::{Failure, ListenerStats, Refusal};
 use self::tls::ClientTls;
 pub use self::visit::{Visit, Visits};

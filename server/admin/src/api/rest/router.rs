@@ -7,7 +7,6 @@ use std::sync::Arc;
 use axum::Router;
 use axum::body::{Body, HttpBody as _};
 use axum::extract::Request;
-use axum::http::header::CONNECTION;
 use axum::http::request::Parts;
 use axum::http::{Method, StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
@@ -79,11 +78,8 @@ pub fn router(service: &Service) -> Router {
 /// Routes what WebSocket listeners serve with `listeners.serve_http`.
 pub fn client_router(service: &Service) -> Router {
     let is_for_clients = |it: &&Endpoint| HTTP_PATHS.iter().any(|path| it.path.starts_with(path));
-    // The first request of a connection has chosen this server. A new connection can reach MQTT or a hub.
-    let elsewhere = Endpoint::new("", |_, _| async {
-        let text = "this connection serves only ingests and messages over HTTP\n";
-        (StatusCode::NOT_FOUND, [(CONNECTION, "close")], text).into_response()
-    });
+    let elsewhere =
+        Endpoint::new("", |_, _| async { (StatusCode::NOT_FOUND, "there is no such path\n").into_response() });
     route_all(service, service.0.catalog.endpoints.iter().filter(is_for_clients).cloned(), elsewhere)
 }
 

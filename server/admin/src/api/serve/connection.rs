@@ -1,6 +1,5 @@
 //! Serves the requests of one connection, over HTTP/1.1 or HTTP/2.
 
-use std::convert::Infallible;
 use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
@@ -17,6 +16,7 @@ use hyper_util::server::conn::auto::Builder;
 use hyper_util::service::TowerToHyperService;
 use rookery_base::panics::catch_in;
 use rookery_broker::budgets::{NoMemory, Payer};
+use rookery_edge::listeners::{Rerouted, Rerouter};
 use rookery_net::BoxStream;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Duration, timeout};
@@ -50,6 +50,7 @@ impl Site {
     pub async fn serve(
         self: Arc<Self>,
         stream: BoxStream,
+        rerouter: Option<Rerouter>,
         usage: Arc<Usage>,
         from: IpAddr,
         mut stop: watch::Receiver<bool>,
@@ -63,7 +64,13 @@ impl Site {
             if let Some(address) = &address {
                 request.headers_mut().insert(ADDRESS, address.clone());
             }
-            self.clone().answer(Arc::new(usage.begin(request.version())), request).map(Ok::<_, Infallible>)
+            let routed = rerouter.as_ref().map_or(Ok(()), |it| it.check(&request));
+            let site = self.clone();
+            let open = Arc::new(usage.begin(request.version()));
+            async move {
+                routed?;
+                Ok::<_, Rerouted>(site.answer(open, request).await)
+            }
         });
         let server = self.server();
         let mut served = pin!(server.serve_connection(TokioIo::new(stream), answer));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use rookery_base::clock::SharedClock;
 use rookery_broker::Source;
-use rookery_edge::listeners::{Visit, Visits};
+use rookery_edge::listeners::{Reroutable, Visit, Visits};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
@@ -45,8 +45,15 @@ pub fn serve_visits(
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 };
                 while tasks.try_join_next().is_some() {}
+                let (stream, rerouter) = Reroutable::new(visit);
                 // The listener's socket counts what is read before a credential, so it needs no `Metered`.
-                tasks.spawn(site.clone().serve(Box::pin(visit), Usage::new(connection), from, stop.subscribe()));
+                tasks.spawn(site.clone().serve(
+                    Box::pin(stream),
+                    Some(rerouter),
+                    Usage::new(connection),
+                    from,
+                    stop.subscribe(),
+                ));
             }
         };
         tokio::select! {
