@@ -258,7 +258,6 @@ impl World {
             queries,
             endpoint: BrokerEndpoint {
                 domain: "example.com".into(),
-                names: Vec::new(),
                 mqtts_port: 8883,
                 console: Some("http://n1:7949".into()),
             },

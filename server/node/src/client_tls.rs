@@ -32,6 +32,8 @@ const MAX_WARNINGS: usize = 10;
 pub struct ClientCertificates {
     /// For the MQTT listeners.
     pub tls: Arc<ClientTls>,
+    /// `node.names` and `api.names`, in lower case and without a final dot.
+    pub names: Vec<String>,
     resolvers: Arc<WithRsa>,
     node: Arc<NodeTls>,
     authority: Arc<Authority>,
@@ -64,7 +66,9 @@ impl ClientCertificates {
             view.auth_type(id).has_certificate() || view.hub(id).is_some_and(|hub| hub.client_certificates)
         };
         let tls = ClientTls::new(resolvers.clone(), authority.clock.clone(), Box::new(asks))?;
-        Ok(Arc::new(Self { tls, resolvers, node, authority, files: Mutex::default(), stored: Mutex::default() }))
+        let names = config.node.names.iter().chain(&config.api.names);
+        let names = names.map(|name| name.trim_end_matches('.').to_ascii_lowercase()).collect();
+        Ok(Arc::new(Self { tls, names, resolvers, node, authority, files: Mutex::default(), stored: Mutex::default() }))
     }
 
     /// Uses `files` from now on. The returned future checks them for changes, and at once on SIGHUP.
@@ -161,6 +165,13 @@ impl ClientCertificates {
                 text: format!("certificate files are not in use: {problem}"),
                 is_local: true,
             });
+        }
+        // The node may have got the name later, or was down when the domain was added.
+        let view = self.authority.metadata.view();
+        for name in self.names.iter().filter(|name| view.broker_of_domain(name).is_some()).take(MAX_WARNINGS) {
+            let text =
+                format!("{name} is in node.names or api.names, but as a custom domain it reaches only one broker");
+            warnings.push(CertificateWarning { text, is_local: true });
         }
         warnings
     }

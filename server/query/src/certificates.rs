@@ -1,4 +1,4 @@
-//! The query for the certificates that a node uses.
+//! The queries for the certificates and names that a node uses.
 
 use std::time::Duration;
 
@@ -21,4 +21,14 @@ pub struct CertificateWarning {
     pub text: String,
     /// Whether it is about the node's own files, and not about the metadata.
     pub is_local: bool,
+}
+
+/// Asks for the node's `node.names` and `api.names`.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct HostNames;
+
+impl Numbered for HostNames {
+    const NUMBER: u8 = 38;
+    const DEADLINE: Duration = PROMPT;
+    type Response = Vec<String>;
 }

@@ -22,7 +22,7 @@ use tokio::process::Command;
 use tokio_rustls::TlsConnector;
 
 use crate::dev::{Cluster, DEADLINE, until};
-use crate::harness::{PROGRAM, get, json_of, next_message, output, reconfigure, refusal, split, start};
+use crate::harness::{PROGRAM, get, json_of, next_message, output, reconfigure, refusal, split, start, three};
 
 const DAY_MS: u64 = 86_400_000;
 
@@ -50,7 +50,7 @@ fn write_pair(stem: &Path, ca: &ClusterCa, names: &[&str], at: UnixMillis) -> Un
     validities_in(&issued.chain_pem).next().expect("has dates").until
 }
 
-/// Restarts the only node with further lines in these sections of its configuration.
+/// Restarts node 1 with further lines in these sections of its configuration.
 async fn configure(cluster: &mut Cluster, lines: &[(&str, &str)]) {
     let add = |text: String, (section, line): &(&str, &str)| {
         text.replace(&format!("[{section}]\n"), &format!("[{section}]\n{line}\n"))
@@ -219,4 +219,16 @@ async fn a_custom_domain_serves_websockets_and_http_on_one_port() {
 
     json_of(&cluster, "broker remove-domain main iot.acme.test --namespace acme").await;
     refusal(meter(&cluster, "ws://iot.acme.test", &node.ws).await);
+}
+
+#[tokio::test]
+#[ignore = "cluster: starts real nodes"]
+async fn the_name_of_another_node_is_no_custom_domain() {
+    let mut cluster = three().await;
+    json_of(&cluster, "broker add-domain hello early.test --namespace demo").await;
+    configure(&mut cluster, &[("node", "names = 'lb.test, early.test'")]).await;
+    let warns = async || json_of(&cluster, "cluster status").await.to_string().contains("early.test is in node.names");
+    until("the status warns", warns).await.unwrap();
+    let refused = cluster.cli(2, &["broker", "add-domain", "hello", "lb.test", "--namespace", "demo"]).await;
+    assert!(refused.unwrap_err().to_string().contains("a name of a node"));
 }

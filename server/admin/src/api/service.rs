@@ -35,8 +35,6 @@ const HASHING: Limits = Limits { node: 2, ..Limits::NONE };
 pub struct BrokerEndpoint {
     /// `node.domain`.
     pub domain: String,
-    /// `node.names` and `api.names`.
-    pub names: Vec<String>,
     /// The port of MQTT over TLS.
     pub mqtts_port: u16,
     /// The origin of this node's console, such as `https://node1:7949`. `None` if it has none.

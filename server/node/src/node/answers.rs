@@ -14,7 +14,7 @@ use rookery_query::Handlers;
 use rookery_query::backlogs::{
     FindBacklog, ReadBacklog, RecentDrops, RemoveFromBacklog, RetryDeadLetters, SeenEntry, SlowSubscribers,
 };
-use rookery_query::certificates::CertificateWarnings;
+use rookery_query::certificates::{CertificateWarnings, HostNames};
 use rookery_query::clients::HubCommand;
 use rookery_query::requests::{
     AwaitApplied, AwaitServing, ChangePin, CopyMetadata, CopyPinnedMessages, CopyPinnedOwners, CopyRetained, History,
@@ -51,6 +51,7 @@ pub fn handlers(admin: &Arc<Admin>) -> Handlers {
     table
         .add_numbered(cells, async |cells, _, Refusals(filter)| Some(cells.cluster().admission.refusals.list(&filter)));
     table.add_numbered(admin, async |admin, _, CertificateWarnings| Some(admin.certificates.warnings()));
+    table.add_numbered(admin, async |admin, _, HostNames| Some(admin.certificates.names.clone()));
     table.add_numbered(admin, log_ends);
     table.add_numbered(cells, super::rebalance::count_clients);
     table.add_numbered(admin, await_serving);

@@ -409,7 +409,6 @@ fn outbound(config: &Config, headroom: Headroom) -> Result<Arc<Outbound>, NodeEr
 fn endpoint(config: &Config) -> BrokerEndpoint {
     BrokerEndpoint {
         domain: config.node.domain.clone(),
-        names: config.node.names.iter().chain(&config.api.names).cloned().collect(),
         mqtts_port: config.listeners.mqtts.first().map_or(8883, SocketAddr::port),
         console: card::console(config),
     }

@@ -1,40 +1,45 @@
 //! Custom domains of brokers.
 
+use rookery_base::ids::BrokerId;
 use rookery_metadata::{CommandBody, DomainChange};
 use rookery_net::pki::is_certifiable;
 use rookery_proto::admin;
+use rookery_query::certificates::HostNames;
 use rustls::pki_types::DnsName;
 
 use super::message;
 use crate::api::parse::BrokerRef;
-use crate::api::{Access, ApiError, ApiResult, Call, Caller};
+use crate::api::{Access, ApiError, ApiResult, Call, Caller, Writer};
 
 /// The cluster cannot verify who owns a name. A tenant who could claim one would get its clients and their passwords.
 const OPERATOR: Access = Access::ADMIN.of_cluster();
 
 pub async fn add_domain(call: Call, r: admin::BrokerDomainRequest) -> ApiResult<admin::Broker> {
-    change(call, r, "add domain", |caller, domain| {
-        check_unreserved(caller, &domain)?;
-        Ok(DomainChange::Add(domain))
-    })
-    .await
+    let (caller, id, domain) = admit(call, &r, "add domain").await?;
+    let replies = caller.queries.ask_all(caller.live_nodes(), HostNames).await;
+    let names = Vec::from_iter(replies.by_node.into_values().flatten());
+    let change = || {
+        check_unreserved(&caller, &domain, &names)?;
+        Ok(CommandBody::Domain(id, DomainChange::Add(domain)))
+    };
+    message(&caller.apply(change).await?, id)
 }
 
 pub async fn remove_domain(call: Call, r: admin::BrokerDomainRequest) -> ApiResult<admin::Broker> {
-    change(call, r, "remove domain", |_, domain| Ok(DomainChange::Remove(domain))).await
+    let (caller, id, domain) = admit(call, &r, "remove domain").await?;
+    message(&caller.apply(|| Ok(CommandBody::Domain(id, DomainChange::Remove(domain)))).await?, id)
 }
 
-async fn change(
+async fn admit(
     call: Call,
-    r: admin::BrokerDomainRequest,
+    r: &admin::BrokerDomainRequest,
     action: &'static str,
-    change: fn(&Caller, String) -> ApiResult<DomainChange>,
-) -> ApiResult<admin::Broker> {
+) -> ApiResult<(Writer, BrokerId, String)> {
     let target = BrokerRef::parse(&r.namespace, &r.broker)?;
     let domain = parse(&r.domain)?;
     let caller = call.change(OPERATOR, action, &r.request_id, |it| it.about_broker(&target).with(&domain)).await?;
     let id = caller.broker(&target)?.id;
-    message(&caller.apply(|| Ok(CommandBody::Domain(id, change(&caller, domain)?))).await?, id)
+    Ok((caller, id, domain))
 }
 
 fn parse(text: &str) -> ApiResult<String> {
@@ -47,13 +52,13 @@ fn parse(text: &str) -> ApiResult<String> {
     Ok(name.as_ref().trim_end_matches('.').to_ascii_lowercase())
 }
 
-fn check_unreserved(caller: &Caller, domain: &str) -> ApiResult<()> {
+fn check_unreserved(caller: &Caller, domain: &str, node_names: &[String]) -> ApiResult<()> {
     let shared = &caller.endpoint.domain;
     if domain == shared || domain.ends_with(&format!(".{shared}")) {
         return Err(ApiError::invalid(format!("a custom domain must be outside {shared} (node.domain)")));
     }
     let addresses = caller.state.nodes().filter_map(|node| node.card.addresses.peer.rsplit_once(':'));
-    let mut hosts = addresses.map(|(host, _)| host).chain(caller.endpoint.names.iter().map(String::as_str));
+    let mut hosts = addresses.map(|(host, _)| host).chain(node_names.iter().map(String::as_str));
     if domain == "localhost"
         || !is_certifiable(domain)
         || hosts.any(|host| host.trim_end_matches('.').eq_ignore_ascii_case(domain))
