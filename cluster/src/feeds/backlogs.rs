@@ -5,6 +5,7 @@ use std::ops::Range;
 use rookery_base::blocking::spawn_blocking;
 use rookery_base::clock::UnixMillis;
 use rookery_base::ids::{BrokerId, ClientId, Epoch, GroupId, QueueId};
+use rookery_base::topics::Partition;
 use rookery_shard::{
     Backlog, ClaimKey, Command, Drops, Outcome, QueueSize, QueuedMessage, Removal, Removed, ShardState, StoredMessage,
 };
@@ -72,6 +73,17 @@ pub struct LastDrop {
     pub broker: BrokerId,
     /// The client, the shared subscription or the partition.
     pub owner: ClientId,
+}
+
+/// The queue of a shared subscription.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct SharedBacklog {
+    /// `$share/NAME/FILTER`.
+    pub name: ClientId,
+    /// What it holds.
+    pub size: QueueSize,
+    /// Whether a member is connected.
+    pub is_served: bool,
 }
 
 /// Turns the cluster times of `drops` into dates for people.
@@ -191,6 +203,20 @@ impl Feeds {
             });
         }
         drops
+    }
+
+    /// The queues of a broker's shared subscriptions, in the shards that this node leads.
+    pub fn shared_backlogs(&self, broker: BrokerId) -> Vec<SharedBacklog> {
+        let of_shard = |state: &ShardState| {
+            let from = state.shared_queues().range(ClaimKey { broker, client: "".into() }..);
+            let own = from.take_while(|(key, _)| key.broker == broker);
+            Vec::from_iter(own.filter_map(|(key, shared)| {
+                let queue = state.queue(shared.id)?;
+                Some(SharedBacklog { name: key.client.clone(), size: queue.size(), is_served: queue.is_served() })
+            }))
+        };
+        let all = self.led().flat_map(|(_, replica)| replica.read(of_shard));
+        all.filter(|it| Partition::parse(&it.name).is_none()).collect()
     }
 
     /// The owners of at most `most` full queues for which links wait, in the shards that this node leads.

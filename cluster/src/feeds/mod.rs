@@ -52,7 +52,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
 use self::appender::Appender;
-pub use self::backlogs::{BacklogEntry, BacklogHead, LastDrop, Retried};
+pub use self::backlogs::{BacklogEntry, BacklogHead, LastDrop, Retried, SharedBacklog};
 pub use self::inspect::{MessagesCursor, MessagesPart, copy_messages, with_dates};
 pub use self::link::Expected;
 use self::link::Link;

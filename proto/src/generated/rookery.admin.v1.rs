@@ -2250,6 +2250,35 @@ pub struct QueueRequest {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeleteQueueResponse {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListSharedQueuesRequest {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub broker: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListSharedQueuesReply {
+    /// At most 100, by falling bytes.
+    #[prost(message, repeated, tag = "1")]
+    pub queues: ::prost::alloc::vec::Vec<SharedQueue>,
+    /// The nodes that did not respond.
+    #[prost(string, repeated, tag = "2")]
+    pub absent: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SharedQueue {
+    /// `$share/NAME/FILTER`.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub messages: u64,
+    #[prost(uint64, tag = "3")]
+    pub bytes: u64,
+    /// Whether a member is connected.
+    #[prost(bool, tag = "4")]
+    pub connected: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListBacklogRequest {
     #[prost(string, tag = "1")]
     pub namespace: ::prost::alloc::string::String,
@@ -12403,8 +12432,9 @@ pub mod backlogs_client {
     use tonic::codegen::http::Uri;
     /// The messages that wait in a named queue, or for a client's session, a push subscription or a link.
     ///
-    /// Each request names a backlog by `kind` and `name`. The kind is "queue", "dead-letters" (of a queue), "client", "push" or
-    /// "link". The name is that of the queue, push subscription or link, or the client ID. `namespace` and `broker` are names or IDs.
+    /// Each request names a backlog by `kind` and `name`. The kind is "queue", "dead-letters" (of a queue), "client", "shared",
+    /// "push" or "link". The name is that of the queue, push subscription or link, the client ID, or `$share/NAME/FILTER`.
+    /// `namespace` and `broker` are names or IDs.
     #[derive(Debug, Clone)]
     pub struct BacklogsClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -12607,6 +12637,31 @@ pub mod backlogs_client {
                 .insert(GrpcMethod::new("rookery.admin.v1.Backlogs", "Retry"));
             self.inner.unary(req, path, codec).await
         }
+        /// The shared subscriptions with the largest queues.
+        pub async fn list_shared(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListSharedQueuesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListSharedQueuesReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.Backlogs/ListShared",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.Backlogs", "ListShared"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -12659,11 +12714,20 @@ pub mod backlogs_server {
             tonic::Response<super::RetryDeadLettersReply>,
             tonic::Status,
         >;
+        /// The shared subscriptions with the largest queues.
+        async fn list_shared(
+            &self,
+            request: tonic::Request<super::ListSharedQueuesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListSharedQueuesReply>,
+            tonic::Status,
+        >;
     }
     /// The messages that wait in a named queue, or for a client's session, a push subscription or a link.
     ///
-    /// Each request names a backlog by `kind` and `name`. The kind is "queue", "dead-letters" (of a queue), "client", "push" or
-    /// "link". The name is that of the queue, push subscription or link, or the client ID. `namespace` and `broker` are names or IDs.
+    /// Each request names a backlog by `kind` and `name`. The kind is "queue", "dead-letters" (of a queue), "client", "shared",
+    /// "push" or "link". The name is that of the queue, push subscription or link, the client ID, or `$share/NAME/FILTER`.
+    /// `namespace` and `broker` are names or IDs.
     #[derive(Debug)]
     pub struct BacklogsServer<T> {
         inner: Arc<T>,
@@ -12950,6 +13014,51 @@ pub mod backlogs_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RetrySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/rookery.admin.v1.Backlogs/ListShared" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListSharedSvc<T: Backlogs>(pub Arc<T>);
+                    impl<
+                        T: Backlogs,
+                    > tonic::server::UnaryService<super::ListSharedQueuesRequest>
+                    for ListSharedSvc<T> {
+                        type Response = super::ListSharedQueuesReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListSharedQueuesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Backlogs>::list_shared(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListSharedSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

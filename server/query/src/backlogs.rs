@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use rookery_base::clock::UnixMillis;
-use rookery_base::ids::{GroupId, QueueId};
+use rookery_base::ids::{BrokerId, GroupId, QueueId};
 use rookery_base::limits::PROGRAM_PUBLISH_TIMEOUT;
 use rookery_broker::mqtt::codec::{MessageProperties, Publish};
 use rookery_broker::mqtt::session::{Dequeued, stamp};
-use rookery_cluster::feeds::{BacklogEntry, BacklogHead, LastDrop, Retried};
+use rookery_cluster::feeds::{BacklogEntry, BacklogHead, LastDrop, Retried, SharedBacklog};
 use rookery_shard::{Backlog, ClaimKey, Delivery, QueuedMessage, Removal, Removed};
 use serde::{Deserialize, Serialize};
 
@@ -98,6 +98,28 @@ impl RecentDrops {
         drops.sort_by_key(|it| Reverse(it.at));
         let mut brokers = BTreeSet::new();
         drops.into_iter().filter(|it| brokers.insert(it.broker)).take(self.0).collect()
+    }
+}
+
+/// The largest queues of a broker's shared subscriptions, in the shards that the node leads.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct LargestShared(pub BrokerId);
+
+impl Numbered for LargestShared {
+    const NUMBER: u8 = 39;
+    const DEADLINE: Duration = PROMPT;
+    type Response = Vec<SharedBacklog>;
+}
+
+impl LargestShared {
+    const MAX_QUEUES: usize = 100;
+
+    /// Makes a reply from the queues of several shards or nodes. After an election, two nodes may report the same queue.
+    pub fn join(queues: impl IntoIterator<Item = SharedBacklog>) -> Vec<SharedBacklog> {
+        let mut queues = Vec::from_iter(queues);
+        queues.sort_by_key(|it| Reverse(it.size.bytes));
+        let mut names = BTreeSet::new();
+        queues.into_iter().filter(|it| names.insert(it.name.clone())).take(Self::MAX_QUEUES).collect()
     }
 }
 

@@ -4,11 +4,12 @@ use clap::{Args, Subcommand, ValueEnum};
 use rookery_admin::api::view::View as _;
 use rookery_proto::admin::backlogs_client::BacklogsClient as Backlogs;
 use rookery_proto::admin::{
-    GetBacklogMessageRequest, ListBacklogRequest, PurgeBacklogRequest, RemoveFromBacklogReply,
+    GetBacklogMessageRequest, ListBacklogRequest, ListSharedQueuesRequest, PurgeBacklogRequest, RemoveFromBacklogReply,
     RemoveFromBacklogRequest, RetryDeadLettersRequest,
 };
 use serde_json::json;
 
+use super::clients::warn;
 use super::messages::Printing;
 use crate::cli::Failure;
 use crate::cli::args::Of;
@@ -29,6 +30,8 @@ enum Kind {
     DeadLetters,
     /// A client's persistent session.
     Client,
+    /// A shared subscription, as `$share/NAME/FILTER`.
+    Shared,
     /// A push subscription.
     Push,
     /// A bridge.
@@ -55,6 +58,11 @@ pub(crate) enum BacklogCommand {
         which: Which,
         #[command(flatten)]
         paging: Paging,
+    },
+    /// List the 100 shared subscriptions with the largest queues.
+    ListShared {
+        #[command(flatten)]
+        of: AnyBroker,
     },
     /// Print the payload of one message.
     Get {
@@ -106,6 +114,13 @@ impl Which {
 pub(crate) fn run(api: &Api, command: BacklogCommand) -> Result<(), Failure> {
     match command {
         BacklogCommand::List { which, paging } => list(api, which.find(api)?, &paging.or_limit(USUAL_LIMIT)),
+        BacklogCommand::ListShared { of } => {
+            let Of { broker, namespace } = of.find(api)?;
+            let reply = call!(api, Backlogs.list_shared(ListSharedQueuesRequest { namespace, broker }))?;
+            output::list(api.output, &["name", "messages", "bytes", "connected"], &reply.queues);
+            warn(&reply.absent);
+            Ok(())
+        }
         BacklogCommand::Get { which, id, printing } => get(api, which.find(api)?, id, printing),
         BacklogCommand::Remove { which, ids } => {
             let ListBacklogRequest { namespace, broker, kind, name, .. } = which.find(api)?;

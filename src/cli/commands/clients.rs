@@ -241,7 +241,7 @@ fn refusals(output: Output, reply: &ListRefusalsReply) {
     warn(&reply.absent);
 }
 
-fn warn(absent: &[String]) {
+pub(super) fn warn(absent: &[String]) {
     if !absent.is_empty() {
         tell(&format!("warning: no response from {}; what they know is missing", plain(&absent.join(", "))));
     }

@@ -126,3 +126,24 @@ async fn dead_letters_return_to_their_link(cluster: &Running, near: &mut Client)
         );
     }
 }
+
+#[tokio::test]
+#[ignore = "cluster: a further cluster with queues"]
+async fn an_operator_finds_and_purges_the_queue_of_a_shared_subscription() {
+    let cluster = three().await;
+    cli(&cluster, "queue create jobs --filter t/#").await;
+    let [writer, device] = credentials(&cluster).try_into().expect("dev issues two credentials");
+    let (mut member, _) = session(&cluster, 2, &device, |_| {}).await;
+    member.subscribe(&[("$share/a/t/1", QoS::AtLeastOnce), ("$share/b/t/#", QoS::AtLeastOnce)]).await.unwrap();
+    member.disconnect().await.unwrap();
+    let mut publisher = connect(&cluster, 3, &writer).await;
+    for topic in ["t/1", "t/2"] {
+        publisher.publish(topic, &b"old"[..], QoS::AtLeastOnce, false).await.unwrap();
+    }
+    assert_eq!(column(&cli(&cluster, "backlog list-shared").await, "name"), ["$share/b/t/#", "$share/a/t/1"]);
+    assert_eq!(cli(&cluster, "backlog purge shared $share/b/t/#").await["removed"], 2);
+    assert_eq!(cli(&cluster, "backlog purge shared $share/a/t/1").await["removed"], 1);
+    publisher.publish("t/3", &b"new"[..], QoS::AtLeastOnce, false).await.unwrap();
+    let (mut member, _) = session(&cluster, 1, &device, |_| {}).await;
+    assert_eq!(next_message(&mut member).await.1, "new");
+}

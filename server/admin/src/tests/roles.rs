@@ -165,6 +165,7 @@ fn one_of_each() -> Vec<Case> {
         User "resume link" links::actions::resume, a::LinkRequest { namespace, broker, name };
         User "delete link" links::actions::delete, a::LinkRequest { namespace, broker, name };
         Viewer "" backlogs::actions::list, a::ListBacklogRequest { namespace, broker, kind: "queue".into(), name };
+        Viewer "" backlogs::actions::list_shared, a::ListSharedQueuesRequest { namespace, broker };
         Viewer "" backlogs::actions::get, a::GetBacklogMessageRequest { namespace, broker, kind: "queue".into(), name };
         User "remove messages" backlogs::actions::remove,
             a::RemoveFromBacklogRequest { namespace, broker, kind: "queue".into(), name };

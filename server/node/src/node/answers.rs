@@ -12,7 +12,8 @@ use rookery_cluster::control::await_everywhere;
 use rookery_cluster::feeds::{MessagesPart, PinError, PinId, Sources};
 use rookery_query::Handlers;
 use rookery_query::backlogs::{
-    FindBacklog, ReadBacklog, RecentDrops, RemoveFromBacklog, RetryDeadLetters, SeenEntry, SlowSubscribers,
+    FindBacklog, LargestShared, ReadBacklog, RecentDrops, RemoveFromBacklog, RetryDeadLetters, SeenEntry,
+    SlowSubscribers,
 };
 use rookery_query::certificates::{CertificateWarnings, HostNames};
 use rookery_query::clients::HubCommand;
@@ -70,6 +71,10 @@ pub fn handlers(admin: &Arc<Admin>) -> Handlers {
     table.add_numbered(cells, diagnostics::find_skipped);
     table.add_numbered(admin, resources::read);
     table.add_numbered(cells, read_backlog);
+    table.add_numbered(cells, async |cells, _, LargestShared(broker)| {
+        let queues = cells.running().filter_map(|cell| Some(cell.feeds.get()?.shared_backlogs(broker)));
+        Some(run_blocking(|| LargestShared::join(queues.flatten())))
+    });
     table.add_numbered(cells, offline_sessions);
     table.add_numbered(cells, async |cells, _, CurrentUsage(brokers)| {
         Some(run_blocking(|| super::usage::here(&cells, |broker| brokers.contains(&broker))))

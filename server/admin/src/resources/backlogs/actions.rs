@@ -9,7 +9,7 @@ use rookery_base::ids::{Epoch, QueueId};
 use rookery_broker::mqtt::codec::Publish;
 use rookery_cluster::feeds::BacklogHead;
 use rookery_proto::admin::{self, BacklogMessage, RemoveFromBacklogReply};
-use rookery_query::backlogs::{FindBacklog, ReadBacklog, RemoveFromBacklog, SeenEntry, SeenMessage};
+use rookery_query::backlogs::{FindBacklog, LargestShared, ReadBacklog, RemoveFromBacklog, SeenEntry, SeenMessage};
 use rookery_shard::worker_api::ClientsAsked;
 use rookery_shard::{Backlog, Removal};
 
@@ -80,6 +80,22 @@ pub async fn list(call: Call, r: admin::ListBacklogRequest) -> ApiResult<admin::
     Ok(reply)
 }
 
+pub async fn list_shared(call: Call, r: admin::ListSharedQueuesRequest) -> ApiResult<admin::ListSharedQueuesReply> {
+    let of = BrokerRef::parse(&r.namespace, &r.broker)?;
+    let caller = call.read(Access::VIEWER).await?;
+    let query = LargestShared(caller.broker(&of)?.id);
+    let _permit = caller.search_permit().await;
+    let replies = caller.queries.ask_all(caller.live_nodes(), query).await;
+    let queues =
+        LargestShared::join(replies.by_node.into_values().flatten()).into_iter().map(|it| admin::SharedQueue {
+            name: it.name.to_string(),
+            messages: it.size.messages,
+            bytes: it.size.bytes,
+            connected: it.is_served,
+        });
+    Ok(admin::ListSharedQueuesReply { queues: queues.collect(), absent: caller.node_names(replies.silent) })
+}
+
 pub async fn get(call: Call, r: admin::GetBacklogMessageRequest) -> ApiResult<BacklogMessage> {
     let of = BrokerRef::parse(&r.namespace, &r.broker)?;
     let owner = Owner::parse(&r.kind, &r.name)?;
@@ -148,7 +164,7 @@ async fn heads(caller: &Caller, owner: &Owner, parts: &[Backlog]) -> ApiResult<B
     for (part, reply) in replies.into_iter().enumerate() {
         heads.extend(reply.ok_or_else(|| no_leader(owner))?.map(|head| (part, head)));
     }
-    if heads.is_empty() && matches!(owner, Owner::Client(_)) {
+    if heads.is_empty() && matches!(owner, Owner::Client(_) | Owner::Shared(_)) {
         return Err(ApiError::not_found(format!(
             "{owner} has no persistent session, so no messages are queued for it"
         )));

@@ -2,7 +2,7 @@
 
 use rookery_proto::admin;
 
-use super::actions::{MAX_MESSAGES, get, list, purge, remove, retry};
+use super::actions::{MAX_MESSAGES, get, list, list_shared, purge, remove, retry};
 use super::parts::KINDS;
 use crate::api::Catalog;
 use crate::api::grpc::grpc;
@@ -49,9 +49,26 @@ view!(admin::RetryDeadLettersReply, |it| {
     /// Unless this is empty, repeat the request with it as `after`.
     next,
 });
+view!(admin::SharedQueue as "SharedQueue", |it| {
+    /// `$share/NAME/FILTER`.
+    name,
+    messages,
+    bytes,
+    /// Whether a member is connected.
+    connected,
+});
+view!(admin::ListSharedQueuesReply, |it| {
+    queues,
+    /// The nodes that did not respond.
+    absent,
+});
 
 const KIND: Field = path("kind", Kind::Word(KINDS), "What the backlog belongs to.");
-const NAME: Field = path("name", Kind::Any, "The name of the queue, push subscription or link, or the client ID.");
+const NAME: Field = path(
+    "name",
+    Kind::Any,
+    "The name of the queue, push subscription or link, the client ID, or `$share/NAME/FILTER`.",
+);
 const IDS: Field = body("ids", Kind::Texts, "The IDs of 1 to 1,000 messages. Messages that are gone are ignored.");
 const END: Field = body("end", Kind::Text, "The `end` of a list of this backlog. Later messages stay.");
 
@@ -62,6 +79,7 @@ pub fn register(catalog: &mut Catalog) {
         remove(RemoveFromBacklogRequest) -> RemoveFromBacklogReply;
         purge(PurgeBacklogRequest) -> RemoveFromBacklogReply;
         retry(RetryDeadLettersRequest) -> RetryDeadLettersReply;
+        list_shared(ListSharedQueuesRequest) -> ListSharedQueuesReply;
     });
     routes! { catalog, admin:
         /// Lists the messages that wait, the oldest of each partition first. A viewer gets no payloads and no properties.
@@ -72,6 +90,10 @@ pub fn register(catalog: &mut Catalog) {
                 "Most messages to return; 100 if it is not given. A page also ends after 1 MiB of messages."),
             payload_bytes: query("payload_bytes", Kind::Number { min: 0, max: u32::MAX as u64 },
                 "Cut each payload to so many bytes; 256 if it is not given."),
+        });
+        /// Lists the 100 shared subscriptions with the largest queues.
+        GET BROKER_PATH "/shared-queues", listSharedQueues: list_shared(ListSharedQueuesRequest {
+            namespace: NAMESPACE, broker: BROKER,
         });
         /// Returns one message with its whole payload. A viewer gets no payload and no properties.
         GET BROKER_PATH "/backlogs/{kind}/{name}/messages/{id}", getBacklogMessage: get(GetBacklogMessageRequest {

@@ -4,6 +4,7 @@ use std::fmt;
 
 use rookery_base::ids::{BrokerId, ClientId, QueueId};
 use rookery_base::level::Level;
+use rookery_base::topics::Partition;
 use rookery_metadata::{Name, Remote};
 use rookery_query::Query;
 use rookery_query::backlogs::FindBacklog;
@@ -19,12 +20,14 @@ pub enum Owner {
     /// The dead letters of a named queue.
     DeadLetters(Name),
     Client(ClientId),
+    /// A shared subscription, by its whole filter.
+    Shared(ClientId),
     Push(Name),
     Link(Name),
 }
 
 /// The words for the kinds of owners.
-pub const KINDS: &[&str] = &["queue", "dead-letters", "client", "push", "link"];
+pub const KINDS: &[&str] = &["queue", "dead-letters", "client", "shared", "push", "link"];
 
 impl Owner {
     pub fn parse(kind: &str, name: &str) -> ApiResult<Self> {
@@ -34,6 +37,10 @@ impl Owner {
             Some("dead-letters") => Ok(Self::DeadLetters(name_in("name", name)?)),
             Some("client") if name.is_empty() => Err(ApiError::invalid("the client ID is missing")),
             Some("client") => Ok(Self::Client(name.into())),
+            Some("shared") if name.starts_with("$share/") && Partition::parse(name).is_none() => {
+                Ok(Self::Shared(name.into()))
+            }
+            Some("shared") => Err(ApiError::invalid("a shared subscription has the form $share/NAME/FILTER")),
             Some("push") => Ok(Self::Push(name_in("name", name)?)),
             Some("link") => Ok(Self::Link(name_in("name", name)?)),
             _ => Err(ApiError::invalid(format!("kind must be one of {}", KINDS.join(", ")))),
@@ -62,6 +69,7 @@ impl Owner {
                 keys.map(|client| Backlog::DeadLetters(ClaimKey { broker, client })).collect()
             }
             Self::Client(client) => vec![session(broker, client.clone())],
+            Self::Shared(filter) => vec![Backlog::Jobs(ClaimKey { broker, client: filter.clone() })],
             Self::Push(name) => vec![session(broker, state.find_push(broker, name)?.client_id())],
             Self::Link(name) => {
                 let link = state.find_link(broker, name)?;
@@ -83,6 +91,7 @@ impl fmt::Display for Owner {
             Self::Queue(name) => write!(f, "queue {name}"),
             Self::DeadLetters(name) => write!(f, "the dead-letter queue of {name}"),
             Self::Client(client) => write!(f, "client {client:?}"),
+            Self::Shared(filter) => write!(f, "shared subscription {filter:?}"),
             Self::Push(name) => write!(f, "push subscription {name}"),
             Self::Link(name) => write!(f, "bridge {name}"),
         }
