@@ -194,7 +194,7 @@ pub enum Denied {
     /// The broker has users, and the client is none of them.
     #[error("{0}")]
     User(&'static str),
-    /// The user's password has a slow hash, and has not been checked yet.
+    /// The user's password has a slow hash or must wait for its turn, and has not been checked yet.
     #[error("the user's password was not checked")]
     NotHashed,
 }
