@@ -3,13 +3,14 @@
 use std::cell::OnceCell;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufReader, BufWriter, Cursor, Read, Seek as _, Write};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_base::disk::{SystemDisk, folder_of, replace};
+use rookery_base::disk::{Disk as _, SystemDisk, folder_of, replace};
 use rookery_base::ids::ClusterId;
+use rookery_base::limits::disk_reserve;
 use rookery_cluster::backup::{BackupError, Reader};
 use rookery_config::{Config, KeySource, Location, OutboundConfig};
 use rookery_edge::auth::Sealer;
@@ -23,6 +24,8 @@ use crate::lifecycle::sealing_key;
 const INCOMPLETE: &str = ".part";
 /// An incomplete file that has not changed for this long is left from a crash.
 const ABANDONED: Duration = Duration::from_secs(24 * 3600);
+/// A backup on the disk of the data directory checks the free space for so many bytes at a time.
+const CHECKED_BYTES: usize = 1 << 20;
 
 /// A file that is being written. It is discarded unless it is committed.
 pub(super) trait NewFile: Write {
@@ -36,6 +39,7 @@ pub struct Storage {
     key: Option<KeySource>,
     outbound: OutboundConfig,
     upload_notes: PathBuf,
+    data_dir: Option<PathBuf>,
     bucket: OnceCell<Bucket>,
     held_file: Option<(PathBuf, File)>,
     held_keys: Option<Arc<Sealer>>,
@@ -47,6 +51,7 @@ impl Storage {
             key: config.backup.key.clone(),
             outbound: config.outbound.clone(),
             upload_notes: config.node.data_dir.join("backup-uploads"),
+            data_dir: Some(config.node.data_dir.clone()),
             ..Self::default()
         }
     }
@@ -119,7 +124,7 @@ impl Storage {
             return Err(io::Error::other("it exists already"));
         }
         Ok(match file {
-            Location::Path(path) => Box::new(LocalFile::create(path)?),
+            Location::Path(path) => Box::new(LocalFile::create(path, self.data_dir.as_deref())?),
             Location::S3 { bucket, key } => Box::new(self.bucket(bucket)?.create(key)),
         })
     }
@@ -159,21 +164,50 @@ struct LocalFile {
     out: BufWriter<File>,
     incomplete: PathBuf,
     path: PathBuf,
+    is_on_data_disk: bool,
+    /// The bytes that may be written before the free space is checked again.
+    allowance: usize,
 }
 
 impl LocalFile {
-    fn create(path: &Path) -> io::Result<Self> {
+    fn create(path: &Path, data_dir: Option<&Path>) -> io::Result<Self> {
         delete_abandoned(folder_of(path));
         let mut incomplete = path.as_os_str().to_owned();
         // The process ID keeps two processes from writing to the same file.
         incomplete.push(format!(".{}{INCOMPLETE}", std::process::id()));
         let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&incomplete)?;
-        Ok(Self { out: BufWriter::new(file), incomplete: incomplete.into(), path: path.to_owned() })
+        let device = |folder: &Path| fs::metadata(folder).ok().map(|it| it.dev());
+        let is_on_data_disk = data_dir.is_some_and(|data| device(data) == device(folder_of(path)));
+        Ok(Self {
+            out: BufWriter::new(file),
+            incomplete: incomplete.into(),
+            path: path.to_owned(),
+            is_on_data_disk,
+            allowance: 0,
+        })
     }
+}
+
+/// A node refuses publishes below one and a half times its reserve, and restarts when the disk is full.
+fn check_room((free, size): (u64, u64), bytes: usize) -> io::Result<()> {
+    let needed = disk_reserve(size) * 3 / 2;
+    if free < needed + bytes as u64 {
+        return Err(io::Error::other(format!(
+            "the backup would leave the node less than {} MiB on its disk: delete old backups, or set backup.to to another disk",
+            needed >> 20
+        )));
+    }
+    Ok(())
 }
 
 impl Write for LocalFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.is_on_data_disk && self.allowance < bytes.len() {
+            let allowance = CHECKED_BYTES.max(bytes.len());
+            check_room(SystemDisk.space(folder_of(&self.path))?, allowance)?;
+            self.allowance = allowance;
+        }
+        self.allowance = self.allowance.saturating_sub(bytes.len());
         self.out.write(bytes)
     }
 
@@ -205,5 +239,16 @@ fn delete_abandoned(folder: &Path) {
             // If this fails, the new backup fails for the same reason and reports it.
             let _ = fs::remove_file(entry.path());
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backup_ends_before_the_node_refuses_publishes() {
+        let fits = |free_mib: u64| check_room((free_mib << 20, 100 << 30), CHECKED_BYTES).is_ok();
+        assert_eq!([1536, 1537].map(fits), [false, true]);
     }
 }

@@ -25,9 +25,15 @@ pub async fn keep(authority: Arc<Authority>, renewal: Renewal) {
         return;
     }
     let mut stored_step = 0;
+    // After a failed write, only the certificate in memory is new.
+    let mut has_failed = false;
     loop {
-        if let Err(error) = renew_if_due(&authority, &renewal).await {
-            tracing::warn!(%error, "could not renew this node's certificate, trying again later");
+        if has_failed || renewal.is_due() {
+            let renewed = renew(&authority, &renewal).await;
+            has_failed = renewed.is_err();
+            if let Err(error) = renewed {
+                tracing::warn!(%error, "could not renew this node's certificate, trying again later");
+            }
         }
         let next_step = async { views.wait_for(|view| view.ca_step() > stored_step).await.map(drop) };
         match tokio::time::timeout(CHECK_EVERY, next_step).await {
@@ -46,10 +52,7 @@ pub async fn keep(authority: Arc<Authority>, renewal: Renewal) {
     }
 }
 
-async fn renew_if_due(authority: &Authority, renewal: &Renewal) -> Result<(), Failure> {
-    if !renewal.is_due() {
-        return Ok(());
-    }
+async fn renew(authority: &Authority, renewal: &Renewal) -> Result<(), Failure> {
     let ca = authority.ca(&authority.metadata.view())?;
     // After a start, the view may be older than the files. So only `store_step` changes the issuer.
     if ca.hash() == renewal.tls.ca_hash() {
