@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Command;
 
 use crate::dev::Cluster;
-use crate::harness::{PROGRAM, reconfigure, script, three, tool, with_all_shards};
+use crate::harness::{PROGRAM, reconfigure, script, start, three, tool, with_all_shards};
 
 /// Each wait in these files has its own deadline.
 fn node(file: &str) -> Command {
@@ -60,6 +60,13 @@ async fn people_sign_in_with_openid_connect() {
 #[ignore = "interop: needs Chromium"]
 async fn an_operator_follows_queued_bytes_to_a_device_and_purges_its_queue() {
     in_browser("console/fleet.mjs").await;
+}
+
+#[tokio::test]
+#[ignore = "interop: needs Chromium"]
+async fn settings_can_be_edited() {
+    let cluster = start(1).await;
+    run_against(&cluster, node("console/settings.mjs")).await;
 }
 
 #[test]

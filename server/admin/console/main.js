@@ -1,10 +1,15 @@
 // The frame around all pages: signing in, the menu, and the choice of a broker.
 
 import { credentialsPage, tokensPage, usersPage } from "./admin/access.js";
+import { accountsPage } from "./admin/accounts.js";
 import { auditPage } from "./admin/audit.js";
+import { authenticationPage } from "./admin/authentication.js";
 import { orBacklog } from "./admin/backlog.js";
-import { ingestsPage, linksPage, pushPage, queuesPage } from "./admin/delivery.js";
+import { linksPage } from "./admin/bridges.js";
+import { pushPage, queuesPage } from "./admin/delivery.js";
+import { domainsPage } from "./admin/domains.js";
 import { hookPage, hubsPage } from "./admin/hooks.js";
+import { ingestsPage } from "./admin/ingests.js";
 import { limitsPage } from "./admin/limits.js";
 import { ssoPage } from "./admin/sso.js";
 import { brokersPage, namespacesPage } from "./admin/tenants.js";
@@ -34,7 +39,7 @@ const MENU = {
     login: { title: "Sign in", render: () => signInPage(signedIn), offered: () => !me },
     cluster: { title: "Cluster", render: clusterPage, offered: coversCluster },
     usage: { title: "Usage", render: usagePage },
-    overview: { title: "Overview", render: overviewPage, needs: "broker" },
+    overview: { title: "Overview", render: orBacklog(overviewPage), needs: "broker" },
     topics: { title: "Topics", render: topicsPage, needs: "broker" },
     clients: { title: "Clients", render: orBacklog(clientsPage), needs: "broker" },
     refusals: { title: "Refusals", render: refusalsPage },
@@ -44,6 +49,8 @@ const MENU = {
   Broker: {
     credentials: { title: "Credentials", render: credentialsPage, needs: "broker" },
     users: { title: "Users", render: usersPage, needs: "broker" },
+    authentication: { title: "Authentication", render: authenticationPage, needs: "broker" },
+    domains: { title: "Domains", render: domainsPage, needs: "broker" },
     limits: { title: "Limits", render: limitsPage, needs: "broker" },
     queues: { title: "Queues", render: orBacklog(queuesPage), needs: "broker" },
     push: { title: "Push subscriptions", render: orBacklog(pushPage), needs: "broker" },
@@ -52,6 +59,7 @@ const MENU = {
     ingests: { title: "Ingests", render: ingestsPage, needs: "broker" },
   },
   Administration: {
+    accounts: { title: "Accounts", render: accountsPage, offered: coversCluster },
     namespaces: { title: "Namespaces", render: namespacesPage, needs: "account", offered: coversNamespace },
     brokers: { title: "Brokers", render: brokersPage, needs: "namespace" },
     hubs: { title: "Hubs", render: hubsPage, needs: "namespace", offered: coversNamespace },

@@ -17,6 +17,17 @@ const menu = (page) => page.getByRole("navigation");
 const follow = (within, name) => within.getByRole("link", { name, exact: true }).first().click();
 const tokenNames = async () => JSON.parse(await shell("rookery token list --output json")).map((it) => it.name);
 
+test("the form of the provider keeps the settings that are not changed", async () => {
+  const stored = async () => JSON.parse(await shell("rookery sso describe --output json"));
+  const before = await stored();
+  const page = await signInAs(await open(secure), "ann");
+  await go(page, "Single sign-on");
+  await press(card(page, "Provider"), "Edit");
+  await confirm(page, { "Session (seconds)": "7200" });
+  assert.deepEqual(await stored(), { ...before, session_s: 7200 });
+  await shell("rookery token revoke ann@example.com");
+});
+
 test("over her own certificate, an operator signs in, sees a queue grow, finds its user, and purges it", async () => {
   await shell("rookery user create meters --broker hello --password secret");
   const login = { username: "meters", password: "secret" };

@@ -202,6 +202,7 @@ export function tokensPage({ signal }) {
       fields: [
         "name",
         role,
+        "account",
         "namespace",
         "broker",
         durationField("expiration", "Lifetime", "Empty: as long as your own token."),

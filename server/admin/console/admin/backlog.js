@@ -1,4 +1,4 @@
-// The messages that wait in a queue, or for a client, a push subscription or a bridge.
+// The messages that wait in a queue, or for a client, a shared subscription, a push subscription or a bridge.
 
 import { call } from "../api.js";
 import { h } from "../dom.js";
@@ -25,21 +25,23 @@ const KINDS = {
   queue: { page: "queues", title: "Messages in the queue" },
   "dead-letters": { page: "queues", title: "Dead letters of the queue" },
   client: { page: "clients", title: "Messages for the client" },
+  shared: { page: "overview", title: "Messages for the shared subscription" },
   push: { page: "push", title: "Messages for the push subscription" },
   link: { page: "links", title: "Messages for the bridge" },
 };
 
 /** @param {Kind} kind @param {string} name @param {string} [message] */
-const address = (kind, name, message = "") => href(KINDS[kind].page, { kind, backlog: name, message });
+export const backlogAddress = (kind, name, message = "") => href(KINDS[kind].page, { kind, backlog: name, message });
 
 /** @param {Kind} kind @param {string} name @param {string} [text] */
 export const backlogLink = (kind, name, text = "Messages") =>
-  h("a", { class: "button", href: address(kind, name) }, text);
+  h("a", { class: "button", href: backlogAddress(kind, name) }, text);
 
 /** @param {Backlog} backlog */
 function lossWarning({ kind }) {
-  const disconnects =
-    KINDS[kind].page === "queues" ? "" : " If its reader is connected, it is disconnected, and keeps its session.";
+  const disconnects = ["queue", "dead-letters", "shared"].includes(kind)
+    ? ""
+    : " If its reader is connected, it is disconnected, and keeps its session.";
   return `This cannot be undone.${disconnects}`;
 }
 
@@ -105,7 +107,7 @@ function list(backlog, signal) {
       command: inBroker(backlog, `backlog purge ${kind}`, [name]),
     });
     const messages = table(found.messages, pager.position ? "No more." : "No messages wait.", (message) => ({
-      ID: h("a", { href: address(kind, name, message.id) }, message.id),
+      ID: h("a", { href: backlogAddress(kind, name, message.id) }, message.id),
       Topic: message.readable ? mono(message.topic) : "unreadable",
       QoS: message.qos,
       Size: size(message.bytes),
@@ -156,6 +158,6 @@ export const orBacklog = (page) => (visit) => {
   const backlog = { ...scope, kind, name };
   const id = query.get("message");
   if (!id) return [row(h("a", { href: href(KINDS[kind].page) }, "← Back")), list(backlog, signal)];
-  const back = row(h("a", { href: address(kind, name) }, "← All messages"));
+  const back = row(h("a", { href: backlogAddress(kind, name) }, "← All messages"));
   return [back, live(signal, EVERY_MS, () => details(backlog, id))];
 };

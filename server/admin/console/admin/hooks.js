@@ -150,6 +150,14 @@ export function hubsPage({ scope, query, signal }) {
           command: inNamespace(scope, "hub key show", [name]),
           done: connectionStrings,
         }),
+        action("Regenerate", "regenerateHubKey", {
+          title: `Regenerate a key of ${name}`,
+          warning: "Its tokens are refused in all hubs that share it, and their clients are disconnected.",
+          request: { ...scope, hub: name },
+          command: inNamespace(scope, "hub key regenerate", [name]),
+          fields: ["key"],
+          done: connectionStrings,
+        }),
         action("Edit", "updateHub", {
           title: `Change the hub ${name}`,
           request: { ...scope, hub: name },

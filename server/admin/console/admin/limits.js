@@ -77,7 +77,7 @@ const GROUPS = [
 ];
 
 /** @param {string} name @param {string} value */
-function readable(name, value) {
+export function readable(name, value) {
   const number = Number(value);
   if (!number) return value;
   if (name.includes("bytes")) return number % 1024 ? `${whole(number)} B` : size(number);

@@ -56,6 +56,9 @@ export function lastError(status) {
  */
 export const secretField = (name, flag) => ({ name, kind: "secret", flag: () => ({ [flag]: "FILE" }) });
 
+/** @param {string} name @param {string} label @param {string} flag @returns {Field} */
+export const fileField = (name, label, flag) => ({ ...secretField(name, flag), label, kind: "file" });
+
 /** @param {string} name @param {string} label @param {string} hint @returns {Field} */
 export function durationField(name, label, hint) {
   /** @param {number} seconds */
@@ -76,7 +79,6 @@ export function durationField(name, label, hint) {
 }
 
 /** @param {string} name @param {boolean} [current] @returns {Field} */
-export function switchField(name, current) {
-  const flag = name.replaceAll("_", "-");
+export function switchField(name, current, flag = name.replaceAll("_", "-")) {
   return { name, current, flag: (isOn) => ({ [isOn ? flag : `${flag}=false`]: true }) };
 }

@@ -6,17 +6,45 @@ import { action } from "../forms/dialog.js";
 import { live } from "../poll.js";
 import { scopeName } from "../sign_in.js";
 import { card, muted, prose, table } from "../widgets.js";
-import { EVERY_MS } from "./resource.js";
+import { EVERY_MS, secretField } from "./resource.js";
 
 /** @import {GroupRole, SsoSettings} from "../operations" */
 
 /** @param {SsoSettings} settings */
-function providerCard({ issuer, client_id, groups_claim }) {
+function providerCard({ issuer, client_id, groups_claim, has_client_secret, oauth_scopes, session_s }) {
+  const set = action(issuer ? "Edit" : "Set a provider", "setSsoProvider", {
+    title: "Set the provider",
+    about: issuer ? "Another issuer, client ID or groups claim signs everybody out." : "",
+    request: {},
+    command: { verb: "sso set" },
+    fields: [
+      { name: "issuer", initial: issuer ?? "" },
+      { name: "client_id", label: "Client ID", initial: client_id },
+      {
+        ...secretField("client_secret", "client-secret-file"),
+        ...(has_client_secret && { required: true, hint: "Enter it again at each change." }),
+      },
+      { name: "groups_claim", initial: groups_claim },
+      { name: "oauth_scopes", label: "OAuth scopes", initial: oauth_scopes },
+      {
+        name: "session_s",
+        label: "Session (seconds)",
+        initial: session_s || "",
+        flag: (it) => ({ session: `${it}s` }),
+      },
+    ],
+  });
+  const off = action("Disable", "removeSsoProvider", {
+    title: "Disable single sign-on",
+    warning: "Everybody who has used it is signed out. The roles of groups stay.",
+    request: {},
+    command: { verb: "sso off" },
+  });
   const state = issuer
     ? `People sign in at \`${issuer}\`, for the client \`${client_id}\`. The claim \`${groups_claim}\` lists their groups.`
     : "Single sign-on is off.";
-  const help = `\`rookery sso set\` sets the provider. This console's redirect URI is \`${new URL(".", location.href)}\`.`;
-  return card("Provider", [], h("p", {}, prose(state)), muted(prose(help)));
+  const help = `This console's redirect URI is \`${new URL(".", location.href)}\`.`;
+  return card("Provider", [set, issuer && off], h("p", {}, prose(state)), muted(prose(help)));
 }
 
 /** @param {GroupRole[]} roles */

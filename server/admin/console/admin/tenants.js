@@ -7,12 +7,15 @@ import { inNamespace } from "../forms/command.js";
 import { action } from "../forms/dialog.js";
 import { coversNamespace, href, me } from "../session.js";
 import { badge, mono } from "../widgets.js";
+import { ceilingsCard, ceilingsLink } from "./ceilings.js";
 import { durationField, listCard } from "./resource.js";
 
 /** @import {Visit} from "../session.js" */
 
 /** @param {Visit} visit */
-export function namespacesPage({ scope: { account }, signal }) {
+export function namespacesPage({ scope: { account }, query, signal }) {
+  const namespace = query.get("ceilings");
+  if (namespace) return ceilingsCard({ namespace }, signal);
   return listCard(signal, {
     title: "Namespaces of this account",
     about: "A namespace holds brokers and hubs, and is part of their host names.",
@@ -26,11 +29,21 @@ export function namespacesPage({ scope: { account }, signal }) {
         fields: ["name", "description"],
       }),
     load: (page) => call("listNamespaces", { account, ...page }),
-    cells: ({ name, description, created_on }) => ({
+    cells: ({ name, description, created_on, former_names }) => ({
       Name: h("a", { href: href("brokers", { namespace: name, broker: "" }) }, name),
       Description: description,
       Created: time(created_on),
       Actions: [
+        ceilingsLink("namespaces", name),
+        former_names.length > 0 &&
+          action("Release a name", "freeNamespaceName", {
+            title: `Release a former name of ${name}`,
+            warning: "Its host names stop working, and another namespace can take it.",
+            role: "admin",
+            request: { account, namespace: name },
+            command: { verb: "namespace free-name", names: [name] },
+            fields: [{ name: "name", choices: former_names }],
+          }),
         action("Rename", "renameNamespace", {
           title: `Rename the namespace ${name}`,
           about: "Its former host names keep working.",
@@ -79,7 +92,7 @@ export function brokersPage({ scope, signal }) {
       ]);
       return brokers.map((it) => ({ ...it, hub: hubs.find((hub) => hub.broker === it.name) }));
     },
-    cells: ({ name, description, endpoint, home, expiration, hub }) => ({
+    cells: ({ name, description, endpoint, home, expiration, hub, preset, cut_off }) => ({
       Name: [
         h("a", { href: href("overview", { broker: name }) }, name),
         " ",
@@ -97,6 +110,13 @@ export function brokersPage({ scope, signal }) {
           fields: [
             { name: "description", current: description },
             durationField("expiration", "Lifetime of credentials", "Empty: as it is."),
+            { name: "preset", current: preset, hint: "Another preset replaces all limits." },
+            ...(home
+              ? [
+                  { name: "cut_off", current: cut_off },
+                  durationField("cut_off_limit", "Cut-off limit", "With `serve`: for how long. Empty: as it is."),
+                ]
+              : []),
           ],
         }),
         !hub &&

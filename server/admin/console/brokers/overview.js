@@ -1,5 +1,6 @@
 // One broker: its figures, the clients behind them, and its last days.
 
+import { backlogAddress } from "../admin/backlog.js";
 import { EVERY_MS, stateBadge } from "../admin/resource.js";
 import { call } from "../api.js";
 import { clientLink, clientState, queueCells, userLink } from "../clients/list.js";
@@ -9,11 +10,12 @@ import { plot } from "../plot.js";
 import { live } from "../poll.js";
 import { href } from "../session.js";
 import { sampler } from "../topics/feed.js";
-import { card, sizeCell, table } from "../widgets.js";
+import { absent, badge, card, sizeCell, table } from "../widgets.js";
 import { howToConnect } from "./connect.js";
 import { Readings, USAGE_EVERY_MS } from "./figures.js";
 import { incomplete } from "./usage.js";
 
+/** @import {Child} from "../dom.js" */
 /** @import {BrokerUsage} from "../operations" */
 /** @import {Scope, Visit} from "../session.js" */
 /** @typedef {Exclude<keyof BrokerUsage, "account" | "namespace" | "broker" | "day">} Figure */
@@ -52,26 +54,33 @@ async function plots(scope) {
 
 /** @param {Scope} scope */
 async function largestQueues(scope) {
-  const [{ clients }, queues] = await Promise.all([
+  const [{ clients }, queues, shared] = await Promise.all([
     call("listClients", { ...scope, sort: "queued_bytes", limit: ROWS }),
     call("listQueues", scope),
+    call("listSharedQueues", scope),
   ]);
   const ofClients = clients.map((it) => ({
     bytes: it.queued_bytes,
     cells: { Owner: clientLink(it.client_id), User: userLink(it.user), State: clientState(it), ...queueCells(it) },
   }));
-  const named = queues.map(({ name, bytes, messages, state }) => ({
+  /** @param {Child} owner @param {Child} state @param {number} messages @param {number} bytes */
+  const other = (owner, state, messages, bytes) => ({
     bytes,
-    cells: {
-      Owner: clientLink(`$queue/${name}`),
-      User: "",
-      State: stateBadge(state),
-      Queued: messages,
-      Size: sizeCell(bytes),
-    },
-  }));
-  const all = [...ofClients, ...named].filter((it) => it.bytes > 0).sort((a, b) => b.bytes - a.bytes);
-  return table(all.slice(0, ROWS), "No client and no named queue has a backlog.", (it) => it.cells);
+    cells: { Owner: owner, User: "", State: state, Queued: messages, Size: sizeCell(bytes) },
+  });
+  const named = queues.map((it) => other(clientLink(`$queue/${it.name}`), stateBadge(it.state), it.messages, it.bytes));
+  const dead = queues.map(({ name, dead_letters, dead_letter_bytes }) => {
+    const link = h("a", { href: backlogAddress("dead-letters", name) }, `$queue/${name}`);
+    return other(link, badge("warn", "dead letters"), dead_letters, dead_letter_bytes);
+  });
+  const ofGroups = shared.queues.map(({ name, connected, messages, bytes }) => {
+    const link = h("a", { href: backlogAddress("shared", name) }, name);
+    return other(link, connected ? badge("good", "connected") : badge("plain", "offline"), messages, bytes);
+  });
+  const all = [...ofClients, ...named, ...dead, ...ofGroups]
+    .filter((it) => it.bytes > 0)
+    .sort((a, b) => b.bytes - a.bytes);
+  return [table(all.slice(0, ROWS), "No queue has a backlog.", (it) => it.cells), absent(shared.absent)];
 }
 
 /** @param {Scope} scope @param {AbortSignal} signal */

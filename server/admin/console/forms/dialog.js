@@ -17,12 +17,14 @@ import { inputFor } from "./inputs.js";
  * @typedef {object} Change
  * @property {string} title Its first word is the text of the button that confirms.
  * @property {Partial<Operations[O]["request"]>} request What the fields do not give.
- * @property {Command} command The same for the command.
+ * @property {Command | ((values: Record<string, unknown>) => Command)} command The same for the command. A function
+ *   makes the whole command from the fields.
  * @property {(Field | string)[]} [fields]
  * @property {string} [about]
  * @property {string} [warning] What cannot be undone.
  * @property {"user" | "admin"} [role] The least role that may do it; `user` if it is not given.
- * @property {(request: Operations[O]["request"]) => Promise<Operations[O]["result"]>} [send] Instead of one plain call.
+ * @property {(request: Operations[O]["request"], values: Record<string, unknown>) => Promise<Operations[O]["result"]>} [send]
+ *   Instead of one plain call. `values` has the fields as they were entered.
  * @property {(result: Operations[O]["result"]) => Child | void} [done] If it returns something, the dialog shows that.
  */
 /** @typedef {ReturnType<typeof inputFor>} Input */
@@ -61,8 +63,9 @@ function warningOf(error) {
 function open(id, { title, request, command, fields = [], about, warning, send, done }) {
   const inputs = fields.map((field) => inputFor(operations[id], typeof field === "string" ? { name: field } : field));
   const line = h("div");
+  const wholeCommand = () => (typeof command === "function" ? command(entered(inputs)) : withInputs(command, inputs));
   const showCommand = () =>
-    replace(line, h("small", {}, "The same as a command"), copyable(commandLine(withInputs(command, inputs))));
+    replace(line, h("small", {}, "The same as a command"), copyable(commandLine(wholeCommand())));
   async function confirm() {
     const values = entered(inputs);
     if (inputs.length > 0 && Object.keys(values).length === 0 && operations[id].method === "PATCH") {
@@ -70,7 +73,7 @@ function open(id, { title, request, command, fields = [], about, warning, send, 
     }
     const whole = /** @type {Operations[O]["request"]} */ ({ ...request, ...values });
     // If the user has closed the dialog meanwhile, it returns: an error or a secret must not get lost.
-    const sent = (send?.(whole) ?? call(id, whole)).finally(reveal).finally(refresh);
+    const sent = (send?.(whole, values) ?? call(id, whole)).finally(reveal).finally(refresh);
     const shown = await sent.then((result) => done?.(result), warningOf);
     if (!shown) return dialog.close();
     const close = button("Close", () => dialog.close(), { class: "primary" });

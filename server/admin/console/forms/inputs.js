@@ -13,13 +13,15 @@ import { VERBATIM, input, labelled, select } from "../widgets.js";
  * @property {string} [label]
  * @property {string} [hint]
  * @property {string | ((value: Value) => Flags)} [flag] If it differs from the name. Empty: an argument without a flag.
- * @property {"duration" | "secret" | "text"} [kind] A duration is in seconds, and a text has several lines.
+ * @property {"duration" | "secret" | "text" | "file"} [kind] A duration is in seconds. A text has several lines, and is
+ *   sent even if it is empty. A file has several lines too.
  * @property {Value | null} [current] What is stored. The field is sent only if it differs.
  * @property {Value} [initial] A suggestion.
  * @property {string[]} [choices]
  * @property {boolean} [required]
  */
 
+const MAX_ROWS = 16;
 const UNLIMITED = ["-1", "unlimited"];
 const UNITS = [
   ["86400", "days"],
@@ -38,7 +40,7 @@ function documented({ parameters, body }, name) {
 
 /** @param {Field} field @param {Schema} schema @param {boolean} required @returns {[HTMLElement, () => Value]} */
 function control({ kind, current, initial }, schema, required) {
-  const value = current ?? initial ?? "";
+  const value = initial ?? current ?? "";
   if (kind === "duration") {
     const [amount, unit] = [
       input({ type: "number", min: 1, required }),
@@ -62,9 +64,10 @@ function control({ kind, current, initial }, schema, required) {
     const number = input({ type: "number", min: schema.minimum, max: schema.maximum, value: String(value), required });
     return [number, () => number.value && number.valueAsNumber];
   }
-  if (schema.type === "array" || kind === "text") {
+  if (schema.type === "array" || kind === "text" || kind === "file") {
     const area = h("textarea", { ...VERBATIM, rows: kind ? 4 : 2, placeholder: !kind && "one on each line", required });
     area.value = [value].flat().join("\n");
+    area.rows = Math.min(Math.max(area.rows, area.value.split("\n").length + 1), MAX_ROWS);
     return [
       area,
       () =>

@@ -6,11 +6,18 @@ macro_rules! embed {
 
 const FILES: &[(&str, &str)] = embed![
     "admin/access.js",
+    "admin/accounts.js",
     "admin/audit.js",
+    "admin/authentication.js",
     "admin/backlog.js",
+    "admin/bridges.js",
+    "admin/ceilings.js",
     "admin/delivery.js",
+    "admin/domains.js",
     "admin/hooks.js",
+    "admin/ingests.js",
     "admin/limits.js",
+    "admin/logins.js",
     "admin/resource.js",
     "admin/rules.js",
     "admin/sso.js",
