@@ -77,7 +77,7 @@ test("external authentication, certificates and signing keys", async () => {
   await page.getByLabel("Type", { exact: true }).selectOption("MTLS_OR_TOKEN");
   await confirm(page, { CA: "own" });
   await sees(page, "MTLS_OR_TOKEN");
-  await change(page, "Rotate");
+  await change(page, "Rotate", { Overlap: "1" });
   await change(row(page, "retired"), "Remove");
   await row(page, "retired").waitFor({ state: "detached" });
 });

@@ -84,7 +84,11 @@ function keysCard(scope, keys) {
     request: scope,
     command: inNamespace(scope, "broker rotate-keys", [scope.broker]),
     fields: [
-      durationField("overlap", "Overlap", "How long the old key still verifies. Empty: the lifetime of credentials."),
+      durationField(
+        "overlap",
+        "Overlap",
+        "How long the old key still verifies. Empty: the lifetime of credentials, if they have one.",
+      ),
       "now",
     ],
   });

@@ -76,8 +76,10 @@ function byTokens(scope, login) {
       { name: "topics_claim", initial: login.topics_claim },
       ...commonFields(login),
     ],
-    send: ({ other_issuers: [issuer, ...other_issuers] = [], ...request }) =>
-      call("setLogin", { ...request, issuer, other_issuers }),
+    send(request) {
+      const [issuer, ...other_issuers] = request.other_issuers ?? [];
+      return call("setLogin", { ...request, issuer, other_issuers });
+    },
   });
 }
 

@@ -158,5 +158,5 @@ impl Call {
 }
 
 fn permit(caller: &Caller, access: Access) -> ApiResult<()> {
-    access.permit(caller.scope, caller.grant).inspect_err(|_| caller.service().0.refused.count(Why::Forbidden))
+    access.permit(caller.own_scope, caller.grant).inspect_err(|_| caller.service().0.refused.count(Why::Forbidden))
 }

@@ -448,3 +448,13 @@ async fn odd_paths_get_the_answers_of_earlier_releases() {
         assert!(found == status && message.contains(said), "{path}: {found} {message}");
     }
 }
+
+#[tokio::test]
+async fn the_account_in_a_path_takes_no_right_from_a_cluster_admin() {
+    let world = World::with_broker().await;
+    let add = || ask(Method::POST, "/demo/brokers/hello/domains", json!({"domain": "iot.example.org"}));
+    let of_account = json!({"name": "t", "role": "admin", "account": AccountId(1).to_string()});
+    let tenant = world.create_token(&world.token, of_account).await.unwrap();
+    assert!(world.rest_as(&tenant, add()).await.unwrap_err().contains("not the whole cluster"));
+    assert_eq!(world.rest_as(&world.token, add()).await.unwrap()["domains"], json!(["iot.example.org"]));
+}
