@@ -68,6 +68,7 @@ const PURE: &[&str] = &[
     "server/delivery/src/links/conflicts",
     "server/delivery/src/links/cover",
     "server/delivery/src/links/lag",
+    "server/delivery/src/links/lookups",
     "server/delivery/src/links/own_values",
     "server/delivery/src/links/repeats",
     "server/delivery/src/links/retained",

@@ -121,6 +121,11 @@ impl Route {
         self.topic = Some(name_hash(topic) as u32);
     }
 
+    /// Whether the last link is known to have got the message with this topic.
+    pub fn had_topic(&self, topic: &str) -> bool {
+        self.former_topic == Some(name_hash(topic) as u32)
+    }
+
     /// Whether the last link is known to have got the message with another topic than this.
     pub fn had_other_topic(&self, topic: &str) -> bool {
         self.former_topic.is_some_and(|former| former != name_hash(topic) as u32)

@@ -122,6 +122,14 @@ impl Conflicts {
         self.remember(from, key_of(local, remote), value_of(payload));
     }
 
+    /// The other broker must get this value, if the own broker still has it. That needs no note, because the next copy
+    /// would find it again.
+    pub fn restore(&mut self, local: &str, remote: &str, value: u64) {
+        if !self.open.contains_key(local) {
+            self.insert(local, key_of(local, remote), value);
+        }
+    }
+
     /// The own broker has a note with this payload.
     pub fn recall_note(&mut self, payload: &[u8]) {
         let mut fields = str::from_utf8(payload).unwrap_or_default().splitn(3, ' ');

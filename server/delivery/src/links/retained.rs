@@ -5,12 +5,16 @@
 //!
 //! If the other broker has no session for the link, it may have lost its retained messages too. The link then copies from
 //! there first. The copy from its own broker *restores* the messages that came by the link and are missing there now.
+//!
+//! In either order, the copy from the other broker ends with [lookups](super::lookups) of the topics that it has not brought.
 
 use std::collections::BTreeSet;
 
 use rookery_base::topics::name_hash;
 use rookery_broker::mqtt::codec::{Publish, QoS};
 use rookery_metadata::Side;
+
+use super::lookups::BATCH;
 
 /// A busy link that has no lag begins after so many seconds.
 const CATCH_UP_SECONDS: u32 = 10;
@@ -47,6 +51,8 @@ pub struct Load {
     pub is_sending: bool,
     /// The backlog has old messages.
     pub lags: bool,
+    /// The other broker has not sent all the retained messages that it is expected to have.
+    pub has_missing: bool,
 }
 
 /// The copy of one pair of connections.
@@ -59,6 +65,7 @@ pub struct RetainedCopy {
     /// Whether a message of this phase has come since the last tick.
     is_active: bool,
     is_postponed: bool,
+    is_looking_up: bool,
     /// The hashes of the topics that the other broker has, if this copy restores.
     present: Option<BTreeSet<u64>>,
 }
@@ -75,7 +82,14 @@ impl RetainedCopy {
         // The other broker may close the connection at a message that it has published itself.
         let restores = order.is_some_and(|it| it != Order::OwnFirst) && failures < MAX_FAILURES;
         let is_postponed = order.is_some() && failures >= MAX_FAILURES;
-        Self { phases, seconds: 0, is_active: false, is_postponed, present: restores.then(BTreeSet::new) }
+        Self {
+            phases,
+            seconds: 0,
+            is_active: false,
+            is_postponed,
+            is_looking_up: false,
+            present: restores.then(BTreeSet::new),
+        }
     }
 
     fn phase(&self) -> Option<Phase> {
@@ -88,7 +102,16 @@ impl RetainedCopy {
 
     /// Whether the link has subscribed for the sake of this copy.
     pub fn is_copying(&self) -> bool {
-        matches!(self.phase(), Some(Phase::Copying(_)))
+        matches!(self.phase(), Some(Phase::Copying(_))) || self.is_looking_up
+    }
+
+    pub fn is_looking_up(&self) -> bool {
+        self.is_looking_up
+    }
+
+    /// Whether a later phase restores all that the other broker lacks.
+    pub fn will_restore(&self) -> bool {
+        self.present.is_some()
     }
 
     /// Whether the other broker is sending its retained messages.
@@ -146,9 +169,18 @@ impl RetainedCopy {
             Phase::CatchingUp => !self.is_postponed && (is_quiet || self.seconds >= CATCH_UP_SECONDS && !load.lags),
             Phase::Subscribing | Phase::Copying(_) => is_quiet || self.seconds >= COPY_SECONDS,
         };
-        if load.is_subscribing || !may_end {
+        let ends = may_end && !load.is_subscribing;
+        // A broker that has restarted empty sends too few messages to drop any, and should get the others soon.
+        let may_have_dropped = self.present.as_ref().is_none_or(|present| present.len() > BATCH);
+        if load.has_missing && self.is_receiving() && may_have_dropped && (ends || self.is_looking_up) {
+            self.is_looking_up = true;
+            self.seconds = 0;
             return None;
         }
+        if !ends {
+            return None;
+        }
+        self.is_looking_up = false;
         self.phases = &self.phases[1..];
         self.seconds = 0;
         if self.is_done() {

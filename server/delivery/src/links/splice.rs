@@ -25,6 +25,7 @@ pub use self::messages::{Letter, Receipt};
 use self::messages::{Raw, Sent};
 use super::conflicts::Conflicts;
 use super::cover::Covers;
+use super::lookups::Lookups;
 use super::own_values::OwnValues;
 use super::repeats::{Echoes, Overlaps};
 use super::retained::{Order, RetainedCopy};
@@ -111,6 +112,7 @@ pub struct History {
     pub is_in_step: bool,
     /// For the next pair of connections.
     own_values: OwnValues,
+    lookups: Lookups,
     /// Whether this node knows the retained messages that have passed the link lately. Another node may have run it.
     knows_writes: bool,
     echoes: Echoes,
@@ -180,6 +182,8 @@ pub struct Splice<'a> {
     has_copied: bool,
     /// Set until a server that is asked first has sent its retained messages.
     own_values: Option<OwnValues>,
+    /// Set until the first copy has ended, if the server allows lookups.
+    lookups: Option<Lookups>,
     /// The retained messages that a server of MQTT 3.1.1 sends back when the link copies from there.
     copied: Echoes,
     overlaps: Overlaps,
@@ -236,13 +240,17 @@ impl<'a> Splice<'a> {
         let mut own_values = std::mem::take(&mut history.own_values);
         own_values.is_asked = order == Order::ServerAtOnce;
         history.knows_writes = true;
+        let lookups = std::mem::take(&mut history.lookups);
+        let copy = RetainedCopy::new((copies && !history.trial.is_running()).then_some(order), history.copy_failures);
         let mut it = Self {
             topics,
             flows: Default::default(),
             subscriptions: Side::BOTH
                 .map(|side| Subscriptions::new(topics, side, &terms[side as usize], &history.covers)),
             is_subscribed: false,
-            copy: RetainedCopy::new((copies && !history.trial.is_running()).then_some(order), history.copy_failures),
+            // A copy that keeps failing may fail at a lookup, or at a restored message.
+            lookups: (history.looks_up(topics, server) && !copy.is_postponed()).then_some(lookups),
+            copy,
             has_copied: false,
             own_values: history.asks_server_first(topics, server).then_some(own_values),
             copied: Echoes::default(),
@@ -318,7 +326,8 @@ impl<'a> Splice<'a> {
         self.history.echoes.tick();
         let outgoing = &self.flows[Side::Local as usize];
         let is_sending = !outgoing.sent.is_empty();
-        let is_subscribing = !self.subscriptions[Side::Remote as usize].are_settled();
+        let is_subscribing = !self.subscriptions[Side::Remote as usize].are_settled()
+            || self.lookups.as_ref().is_some_and(Lookups::are_pending);
         let has_pong = std::mem::take(&mut self.has_pong);
         let is_waiting = is_sending || is_subscribing || !outgoing.released.is_empty() || !self.repairs.is_empty();
         self.ignored_pings = if is_waiting { self.ignored_pings + u32::from(has_pong) } else { 0 };
@@ -430,6 +439,11 @@ impl<'a> Splice<'a> {
             }
             Packet::Pubrel(Ack { packet_id, .. }) => self.write(from, &Packet::Pubcomp(ack(packet_id)), out),
             Packet::Pubcomp(Ack { packet_id, .. }) => self.on_completed(from.other(), packet_id, out),
+            Packet::Suback(answer)
+                if from == Side::Remote && self.lookups.as_mut().is_some_and(|it| it.on_answer(&answer)) =>
+            {
+                self.look_up(out);
+            }
             Packet::Suback(answer) => {
                 let warning = self.subscriptions[from as usize].on_answer(&answer, &mut self.history.covers);
                 let warning = warning.map_err(|why| End::Outage(from, why))?.map(|it| format!("{}: {it}", from.name()));

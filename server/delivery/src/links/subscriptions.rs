@@ -17,6 +17,8 @@ const FILTERS_IN_PACKET: usize = 8;
 /// The packet identifiers of requests count down from these. No queue of this product uses them for a message.
 const FIRST_SUBSCRIBE: u16 = u16::MAX;
 const FIRST_UNSUBSCRIBE: u16 = u16::MAX - 1024;
+/// The Subscription Identifier of [lookups](super::lookups). Those of the rules are lower.
+pub const LOOKUP_ID: u32 = 16_383;
 
 #[derive(Clone, Debug)]
 struct Wanted {
@@ -72,7 +74,8 @@ impl Subscriptions {
         if terms.has_subscription_ids && !terms.is_rookery {
             for at in 0..wanted.len() {
                 let overlapping = wanted.iter().filter(|other| overlap(&other.filter, &wanted[at].filter)).count();
-                wanted[at].id = (overlapping > 1).then_some(at as u32 + 1);
+                let has_lookups = topics.is_two_way && topics.copies_retained;
+                wanted[at].id = (overlapping > 1 || has_lookups).then_some(at as u32 + 1);
             }
         }
         let known = topics.former[side as usize].iter().chain(sources.iter().map(|it| &it.filter));
@@ -160,6 +163,24 @@ impl Subscriptions {
             packets.push(Packet::Unsubscribe(unsubscribe));
         }
         packets
+    }
+
+    /// The packets that ask for the retained message of one topic, and leave the subscriptions as they are.
+    pub fn look_up(&self, packet_id: PacketId, topic: String) -> Vec<Packet> {
+        let subscribe = |filter, subscription_id| {
+            let filters = vec![SubscribeFilter { no_local: true, retain_handling: RetainHandling::Always, ..filter }];
+            Packet::Subscribe(Subscribe { packet_id, filters, subscription_id, user_properties: Vec::new() })
+        };
+        if let Some(same) = self.wanted.iter().find(|it| it.filter == topic) {
+            let filter = SubscribeFilter { retain_as_published: true, ..SubscribeFilter::new(&topic, same.qos) };
+            return vec![subscribe(filter, same.id)];
+        }
+        let qos = self.wanted.iter().filter(|it| matches(&it.filter, &topic)).map(|it| it.qos).max();
+        let id = (self.version == Version::V5).then_some(LOOKUP_ID);
+        let begin = subscribe(SubscribeFilter::new(&topic, qos.unwrap_or_default()), id);
+        let end =
+            Unsubscribe { packet_id: packet_id.saturating_add(1), filters: vec![topic], user_properties: Vec::new() };
+        vec![begin, Packet::Unsubscribe(end)]
     }
 
     /// The wider filters whose SUBSCRIBE has no answer yet.

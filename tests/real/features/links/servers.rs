@@ -148,6 +148,82 @@ async fn mosquitto_ends_with_the_same_retained_values_after_a_crash_of_the_node(
     gets(&mut watcher, "clean/last", 0..1).await;
 }
 
+/// Reads until each of the topics has come with its payload.
+async fn ends_with(client: &mut Client, mut wanted: Vec<(String, &str)>) {
+    while !wanted.is_empty() {
+        let (topic, payload) = next_message(client).await;
+        wanted.retain(|it| it.0 != topic || payload != it.1);
+    }
+}
+
+#[tokio::test]
+#[ignore = "interop: needs mosquitto"]
+async fn mosquitto_gets_back_what_its_last_snapshot_lacks() {
+    let (cluster, at) = (start(1).await, free_address());
+    let [settings, store, older] = ["mosquitto.conf", "mosquitto.db", "older.db"].map(|it| cluster.folder().join(it));
+    let text = format!(
+        "listener {} 127.0.0.1\nallow_anonymous true\nuser root\nmax_queued_messages 100\n\
+         persistence true\npersistence_location {}/\n",
+        at.port(),
+        cluster.folder().display()
+    );
+    std::fs::write(&settings, text).expect("is written");
+    let mosquitto = async || {
+        let it = Talker::start(Command::new("mosquitto").args(["-c".as_ref(), settings.as_os_str()]));
+        listening(at).await;
+        it
+    };
+    let links = async |verb: &str| {
+        for link in ["new", "old"] {
+            cli(&cluster, &format!("link {verb} {link}")).await;
+        }
+    };
+    let retain = async |client: &mut Client, values: &[(String, &'static str)]| {
+        for (topic, payload) in values {
+            client.publish(topic, *payload, QoS::AtLeastOnce, true).await.expect("is taken");
+        }
+    };
+    let both = |name: &str, payload: &'static str| ["new", "old"].map(|link| (format!("{link}/{name}"), payload));
+    // More than mosquitto queues, and more than it sends for one subscription.
+    let fleet = |payload| Vec::from_iter((0..450).flat_map(|it| both(&format!("fleet/{it}"), payload)));
+    let own = |payload| vec![("new/own".to_owned(), payload)];
+    let server = mosquitto().await;
+    for (link, version) in [("new", "5.0"), ("old", "3.1.1")] {
+        let options = format!("--direction both --qos 1 --copy-retained --mqtt-version {version}");
+        cli(&cluster, &format!("link create {link} --filter {link}/# --to mqtt://{at} {options}")).await;
+    }
+    let mut here = subscribed(connect(&cluster, 1, &credentials(&cluster)[0]).await, "#").await;
+    let mut there = client_of(at).await;
+    for part in fleet("1").chunks(50) {
+        retain(&mut there, part).await;
+        ends_with(&mut here, part.to_vec()).await;
+    }
+    retain(&mut here, &own("1")).await;
+    ends_with(&mut subscribed(there, "new/own").await, own("1")).await;
+    links("pause").await;
+    assert!(server.interrupt().await);
+    std::fs::copy(&store, &older).expect("is copied");
+
+    let server = mosquitto().await;
+    let mut there = subscribed(client_of(at).await, "new/own").await;
+    retain(&mut client_of(at).await, &both("later", "1")).await;
+    retain(&mut here, &own("")).await;
+    links("resume").await;
+    ends_with(&mut here, both("later", "1").into()).await;
+    ends_with(&mut there, own("")).await;
+    shows(&cluster, "new", "backlog", 0).await;
+    links("pause").await;
+    assert!(server.interrupt().await);
+    std::fs::copy(&older, &store).expect("is copied");
+
+    let _server = mosquitto().await;
+    retain(&mut client_of(at).await, &fleet("2")).await;
+    let mut there = subscribed(subscribed(client_of(at).await, "+/later").await, "new/own").await;
+    links("resume").await;
+    ends_with(&mut here, fleet("2")).await;
+    ends_with(&mut there, [own(""), both("later", "1").into()].concat()).await;
+}
+
 /// Creates a link in both directions, and checks that messages pass once and in order.
 async fn carries_both_ways(cluster: &Cluster, at: SocketAddr, options: &str, version: &str) {
     let link = format!("v{}", version.replace('.', ""));

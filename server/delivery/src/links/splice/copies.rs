@@ -6,7 +6,8 @@ use rookery_broker::mqtt::session::internal::Route;
 use rookery_metadata::Side;
 
 use super::{History, Outputs, Splice, Terms};
-use crate::links::conflicts::Delays;
+use crate::links::conflicts::{Delays, value_of};
+use crate::links::lookups::Lookups;
 use crate::links::retained::{Load, Order};
 use crate::links::topics::Topics;
 
@@ -35,10 +36,19 @@ impl History {
         }
     }
 
+    /// Whether the next connection looks for retained messages that the server has lost. Rookery keeps them in a crash.
+    /// At a server with neither feature, a lookup could double a new message.
+    pub(super) fn looks_up(&self, topics: &Topics, server: &Terms) -> bool {
+        let is_possible = server.has_bridge_bit || server.has_subscription_ids;
+        let is_needed = topics.is_two_way && copies(topics, server) && server.retains && !server.is_rookery;
+        is_possible && is_needed && !self.trial.is_running()
+    }
+
     /// The filters whose retained messages the caller reads at the own broker before the next [`Splice::begin`].
     pub fn filters_to_read(&self, topics: &Topics, server: &Terms) -> Vec<String> {
         let notes = (topics.is_two_way && !self.knows_writes).then(|| format!("{}+", topics.notes));
-        let needs_values = !self.knows_writes || self.asks_server_first(topics, server);
+        let needs_values =
+            !self.knows_writes || self.asks_server_first(topics, server) || self.looks_up(topics, server);
         notes.into_iter().chain(topics.two_way_filters().filter(|_| needs_values).map(str::to_owned)).collect()
     }
 
@@ -56,6 +66,12 @@ impl History {
             false if route.allows(&own.name, &server.name) => Side::Local,
             _ => return,
         };
+        if self.looks_up(topics, server) {
+            self.lookups.on_stored(&remote);
+            if from == Side::Remote && topics.twin(&message.topic).is_some() {
+                self.lookups.expect(&remote, &message.topic, &message.payload);
+            }
+        }
         if !self.knows_writes {
             self.conflicts.recall(from, &message.topic, &remote, &message.payload);
         }
@@ -88,7 +104,12 @@ impl Splice<'_> {
         // A copy before the repairs would decide the conflicts otherwise.
         let is_sending = self.flows.iter().any(|flow| !flow.sent.is_empty()) || self.history.conflicts.are_open();
         let was_receiving = self.copy.is_receiving();
-        let asked = self.copy.tick(Load { is_subscribing: !self.are_settled(), is_sending, lags });
+        let has_missing = self.lookups.as_ref().is_some_and(Lookups::has_missing);
+        let asked = self.copy.tick(Load { is_subscribing: !self.are_settled(), is_sending, lags, has_missing });
+        if self.copy.is_looking_up() {
+            self.look_up(out);
+            self.restore_missing();
+        }
         if was_receiving && !self.copy.is_receiving() {
             self.own_values = None;
         } else if let Some(own_values) = &mut self.own_values {
@@ -108,9 +129,45 @@ impl Splice<'_> {
         }
         if self.copy.is_done() {
             self.copied = <_>::default();
+            self.lookups = None;
             self.has_copied = true;
             self.history.copy_failures = 0;
             self.history.has_lost_session = false;
+        }
+    }
+
+    pub(super) fn look_up(&mut self, out: &mut Outputs<'_>) {
+        for (packet_id, topic) in self.lookups.as_mut().map(Lookups::next_batch).unwrap_or_default() {
+            for packet in self.subscriptions[Side::Remote as usize].look_up(packet_id, topic) {
+                self.write(Side::Remote, &packet, out);
+            }
+        }
+    }
+
+    fn restore_missing(&mut self) {
+        let Some(lookups) = self.lookups.as_mut().filter(|it| !it.are_pending()) else { return };
+        let missing = lookups.take_missing();
+        if !self.copy.will_restore() {
+            for (topic, it) in missing {
+                self.history.conflicts.restore(&it.local_topic, &topic, it.value);
+            }
+        }
+    }
+
+    /// The server has sent a retained message that has been at the own broker. If that has deleted it since, so must the server.
+    pub(super) fn note_returned(&mut self, message: &Publish, route: &Route) {
+        let Some(lookups) = &mut self.lookups else { return };
+        lookups.on_returned(&message.topic, &message.payload);
+        let own = &self.terms[Side::Local as usize];
+        if own.retains
+            && !self.copy.will_restore()
+            && !lookups.may_be_stored(&message.topic)
+            && route.comes_from(&own.name)
+            && let Some(local) = self.topics.name_there(Side::Remote, &message.topic)
+            && route.had_topic(&local)
+            && self.topics.twin(&local).as_ref() == Some(&message.topic)
+        {
+            self.history.conflicts.restore(&local, &message.topic, value_of(b""));
         }
     }
 
@@ -127,6 +184,9 @@ impl Splice<'_> {
     /// A retained message passes. It has the topic `source_topic` at `from`, and is adapted to the other side.
     pub(super) fn note_retained(&mut self, from: Side, source_topic: &str, message: &Publish) {
         let Publish { topic, payload, .. } = message;
+        if let Some(lookups) = &mut self.lookups {
+            lookups.on_written(if from == Side::Remote { source_topic } else { topic });
+        }
         if from == Side::Remote {
             self.history.conflicts.note(from, topic, source_topic, payload);
             return;

@@ -9,6 +9,7 @@ use rookery_metadata::Side;
 use rookery_shard::worker_api::cut;
 
 use super::{End, Outputs, Splice, ack, explained};
+use crate::links::subscriptions::LOOKUP_ID;
 use crate::links::trial::{Shape, Verdict, has_control_character};
 
 /// Maximum size of the unanswered packets that a link keeps for each direction, in bytes. If the destination rejects
@@ -109,14 +110,17 @@ impl Splice<'_> {
         }
         let mut route = Route::take(&mut message);
         if !route.allows(&self.terms[from as usize].name, &self.terms[from.other() as usize].name) {
+            if from == Side::Remote && message.retain {
+                self.note_returned(&message, &route);
+            }
             if from == Side::Remote || !self.is_restored(&message, &route) {
                 return Fate::Looped;
             }
             route.clear();
         }
         let source_topic = (message.retain && self.topics.is_two_way).then(|| message.topic.clone());
-        if from == Side::Remote && source_topic.is_some() {
-            // Several topics there may have the same name here. A restore must not choose another one.
+        if source_topic.is_some() {
+            // Several topics may have the same name at the other side. A restore must not choose another one.
             route.remember_topic(&message.topic);
         }
         if !self.adapt(from, &mut message, route) {
@@ -211,6 +215,10 @@ impl Splice<'_> {
             if subscriptions.is_narrowed && !message.dup && (!message.retain || self.copy.is_done()) {
                 self.history.covers.watch(message, subscriptions.matching(&message.topic));
             }
+        }
+        if message.subscription_ids.contains(&LOOKUP_ID) {
+            // A new message also comes for the subscription of its rule.
+            return (message.subscription_ids.len() == 1 && !message.retain).then_some(Fate::LeftOut);
         }
         if source.version == Version::V5 {
             return self.overlaps.is_copy(message).then_some(Fate::LeftOut);

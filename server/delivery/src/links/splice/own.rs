@@ -67,6 +67,7 @@ impl Splice<'_> {
             }
             let mut route = Route::take(&mut message);
             route.clear();
+            route.remember_topic(&topic);
             message.qos = message.qos.min(if has_window { QoS::AtLeastOnce } else { QoS::AtMostOnce });
             message.packet_id = Some(PROBE.saturating_add(number));
             message.retain = true;

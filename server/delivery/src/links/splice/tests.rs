@@ -1,5 +1,6 @@
 //! Single packets, and two brokers whose link breaks at random moments.
 
+mod lookups;
 mod outages;
 mod overlaps;
 
