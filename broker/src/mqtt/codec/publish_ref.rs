@@ -306,6 +306,7 @@ pub fn publish_len(
 /// # Errors
 /// A topic of more than 65,535 bytes, a packet too large for the encoding, or fields that contradict each other.
 /// Nothing was written then.
+#[inline]
 pub fn encode_publish(
     out: &mut BytesMut,
     version: Version,
@@ -345,10 +346,16 @@ fn put_header(
     let size = packet_len(remaining)?;
     out.reserve(size - payload_len + room_after);
     let flags = u8::from(head.dup) << 3 | (head.qos as u8) << 1 | u8::from(head.retain);
-    // Unlike the methods of `BufMut`, this one is inlined.
-    out.extend_from_slice(&[(PacketType::Publish as u8) << 4 | flags]);
-    put_varint(out, remaining);
-    out.extend_from_slice(&field_len(head.topic.as_bytes())?.to_be_bytes());
+    let first_byte = (PacketType::Publish as u8) << 4 | flags;
+    let topic_len = field_len(head.topic.as_bytes())?.to_be_bytes();
+    // Unlike the methods of `BufMut`, this one is inlined. Each call checks the capacity, which counts for a small message.
+    if remaining < 0x80 {
+        out.extend_from_slice(&[first_byte, remaining as u8, topic_len[0], topic_len[1]]);
+    } else {
+        out.extend_from_slice(&[first_byte]);
+        put_varint(out, remaining);
+        out.extend_from_slice(&topic_len);
+    }
     out.extend_from_slice(head.topic.as_bytes());
     if let Some(id) = head.packet_id {
         out.extend_from_slice(&id.get().to_be_bytes());
