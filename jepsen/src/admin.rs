@@ -14,6 +14,7 @@ use rookery_proto::admin::links_client::LinksClient;
 use rookery_proto::admin::namespaces_client::NamespacesClient;
 use rookery_proto::admin::push_subscriptions_client::PushSubscriptionsClient;
 use rookery_proto::admin::queues_client::QueuesClient;
+use rookery_proto::admin::usage_client::UsageClient;
 use rookery_proto::admin::{StatusReply, StatusRequest};
 use rookery_proto::ingest::ingests_client::IngestsClient;
 use tonic::metadata::AsciiMetadataValue;
@@ -77,6 +78,10 @@ impl Admin {
 
     pub fn backlogs(&self) -> BacklogsClient<Via> {
         BacklogsClient::new(self.0.clone())
+    }
+
+    pub fn usage(&self) -> UsageClient<Via> {
+        UsageClient::new(self.0.clone())
     }
 
     pub fn ingests(&self) -> IngestsClient<Via> {

@@ -304,6 +304,7 @@ impl RunOptions {
                 Some("promises nothing if a disk loses what was synced")
             }
             Workload::Jobs if plan.upgrades() => Some("needs queue options that the last release lacks"),
+            Workload::Usage if plan.upgrades() => Some("needs totals that the last release lacks"),
             _ if hosts.is_empty() => None,
             Workload::Backup | Workload::Hubs => Some("needs the suite's own cluster"),
             Workload::Ingest if rest.is_empty() => Some("needs --rest"),
@@ -317,6 +318,7 @@ impl RunOptions {
         let mut workloads: Vec<Workload> =
             Workload::each().filter(|it| is_asked(it) && obstacle(*it).is_none()).collect();
         workloads.extend(self.workload.iter().find(|it| **it == Workload::Hubs));
+        workloads.extend(self.workload.iter().find(|it| **it == Workload::Usage));
         if self.workload.contains(&Workload::Quiet) || plan.has(Fault::is_overload) {
             workloads.push(Workload::Quiet);
         }

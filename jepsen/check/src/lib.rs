@@ -18,6 +18,7 @@ mod testing;
 pub use faults::{Span, bearable, family, spans};
 pub use known::Known;
 pub use promises::{
-    AFTERMATH, Bar, Figure, Finding, Promise, RECOVERY, Trial, Violation, Wait, check, longest_waits, trials,
+    AFTERMATH, Bar, Figure, Finding, Promise, RECOVERY, Trial, USAGE_RECORDED_WITHIN, Violation, Wait, check,
+    longest_waits, trials,
 };
 pub use verdict::{Outcome, Verdict};

@@ -132,6 +132,14 @@ pub fn hubs(seed: u64) -> impl Iterator<Item = Case> {
     HUBS.into_iter().map(move |run| Case::ok(format!("--workload hubs {run} --nodes 5 --time 60 --seed {seed}")))
 }
 
+/// The first run may lose no usage at all.
+pub fn usage(seed: u64) -> impl Iterator<Item = Case> {
+    let run = move |faults| {
+        Case::ok(format!("--workload usage --faults {faults} --nodes 5 --sessions 1 --time 180 --seed {seed}"))
+    };
+    ["stop,partition", "kill-one,power-one,stop-one"].into_iter().map(run)
+}
+
 pub fn failover(seed: u64) -> impl Iterator<Item = Case> {
     [3, 5].into_iter().map(move |nodes| Case::ok(format!("{FAILOVER} --nodes {nodes} --seed {seed}")))
 }
@@ -208,7 +216,7 @@ mod tests {
     #[test]
     fn every_case_is_a_valid_run() {
         let overloads = overload(Load::value_variants(), "").chain(mixed_overload());
-        let fixed = quick().chain(mutants()).chain(hubs(1)).chain(failover(1)).chain(overloads);
+        let fixed = quick().chain(mutants()).chain(hubs(1)).chain(usage(1)).chain(failover(1)).chain(overloads);
         for case in fixed.chain(known(known_violations())).chain(sweep(1).take(500)) {
             let options =
                 RunOptions::try_parse_from(["run"].into_iter().chain(case.arguments.split_whitespace())).unwrap();

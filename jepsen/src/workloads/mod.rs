@@ -13,6 +13,7 @@ mod probes;
 mod retained;
 mod servers;
 mod stage;
+mod usage;
 
 use anyhow::Result;
 use clap::ValueEnum;
@@ -74,17 +75,20 @@ pub enum Workload {
     Ingest,
     /// makes backups, and restores them afterwards
     Backup,
-    /// all that the faults and the cluster allow, except `hubs` and `quiet`
+    /// publishes at all nodes, and reads the daily totals
+    Usage,
+    /// all that the faults and the cluster allow, except `hubs`, `quiet` and `usage`
     All,
 }
 
 impl Workload {
     /// Those that [`Workload::All`] stands for. `hubs` would bring a second fleet, and `quiet` comes with overload.
+    /// `usage` would add over a minute to each run.
     pub fn each() -> impl Iterator<Item = Self> {
         Self::value_variants()
             .iter()
             .copied()
-            .filter(|workload| !matches!(workload, Self::All | Self::Hubs | Self::Quiet))
+            .filter(|workload| !matches!(workload, Self::All | Self::Hubs | Self::Quiet | Self::Usage))
     }
 
     pub fn name(self) -> String {
@@ -112,6 +116,7 @@ impl Workload {
             Self::Push => Promise::Push,
             Self::Ingest => Promise::Ingest,
             Self::Backup => Promise::Backup,
+            Self::Usage => Promise::Usage,
             Self::Minority | Self::All => return None,
         })
     }
@@ -148,6 +153,7 @@ impl Workload {
             Self::Push => servers::push(stage).await,
             Self::Ingest => servers::ingest(stage).await,
             Self::Backup => backup::backup(stage).await,
+            Self::Usage => usage::usage(stage).await,
             Self::All => Ok(()),
         }
     }

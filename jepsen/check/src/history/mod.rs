@@ -351,6 +351,8 @@ pub enum Request {
     Ingest { message: Message },
     /// Makes a backup.
     Backup,
+    /// Reads the received messages of the workload `usage`, summed over all days.
+    ReadUsage,
     /// Calls a hub's REST API.
     Hub(Box<hubs::Order>),
 }

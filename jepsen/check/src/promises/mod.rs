@@ -16,6 +16,7 @@ mod retained;
 mod servers;
 mod shared;
 mod takeover;
+mod usage;
 mod wills;
 
 #[cfg(test)]
@@ -29,6 +30,7 @@ use serde::{Deserialize, Serialize};
 pub use self::availability::RECOVERY;
 pub use self::failover::{Wait, longest_waits};
 pub use self::overload::{Bar, Figure, Trial, trials};
+pub use self::usage::USAGE_RECORDED_WITHIN;
 use crate::facts::Facts;
 use crate::history::{Entry, SECOND, Time};
 
@@ -60,6 +62,7 @@ pub enum Promise {
     Push,
     Ingest,
     Backup,
+    Usage,
     Availability,
     Failover,
     Health,
@@ -68,7 +71,7 @@ pub enum Promise {
 
 type Checker = fn(&Facts<'_>, &mut Finding);
 
-const PROMISES: [(Promise, &str, Checker); 26] = [
+const PROMISES: [(Promise, &str, Checker); 27] = [
     (Promise::P1, "changes by administrators last", admin::changes_last),
     (Promise::P2, "what is revoked is revoked everywhere", admin::revocations),
     (Promise::P3, "one connection for each client ID", takeover::check),
@@ -91,6 +94,7 @@ const PROMISES: [(Promise, &str, Checker); 26] = [
     (Promise::Push, "a push subscription delivers each message, in order", servers::push),
     (Promise::Ingest, "an accepted record is stored once", servers::ingest),
     (Promise::Backup, "a restored cluster has what the old one had", backup::check),
+    (Promise::Usage, "daily totals count each message once", usage::check),
     (Promise::Availability, "with a majority up, every node serves every client ID", availability::majority),
     (Promise::Failover, "after a crash, clients of the other nodes wait only briefly", failover::check),
     (Promise::Health, "\"ready\" and \"healthy\" are true", availability::health),
