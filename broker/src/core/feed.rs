@@ -134,6 +134,10 @@ fn order(client: &Client, order: FeedOrder) -> Option<Effect> {
     Some(Effect::Feed { shard: client.session().feed()?.shard(), nonce: client.nonce(), reader, order })
 }
 
+fn reports_early(client: &Client) -> bool {
+    client.settings().ceilings.has_small_queues && client.session().feed().is_some_and(|feed| feed.has_early_report())
+}
+
 /// The bytes of the messages that are too small for the node's pool of bodies.
 fn copied_bytes(stretch: &Stretch) -> usize {
     stretch.messages.iter().map(|(_, body)| body.len()).filter(|bytes| *bytes <= LARGE_BYTES).sum()
@@ -292,8 +296,9 @@ impl Core {
 
     /// The connection may have something for a shard.
     pub(super) fn note_feed(&mut self, key: ConnKey) {
-        if let Some(session) = self.clients.served(key).map(Client::session) {
-            if session.are_jobs_due() || session.feed().is_some_and(|feed| feed.is_due()) {
+        if let Some(client) = self.clients.served(key) {
+            let session = client.session();
+            if session.are_jobs_due() || session.feed().is_some_and(|feed| feed.is_due() || reports_early(client)) {
                 self.feeds.due.insert(key);
             }
             if session.feed().is_some_and(|feed| feed.has_unreported()) {
@@ -326,6 +331,7 @@ impl Core {
         let Some(client) = self.clients.active(key) else { return };
         let (nonce, epoch) = (client.nonce(), client.epoch());
         let is_limited = self.tenants[client.tenant()].memory_limit().is_some();
+        let timed = timed || reports_early(client);
         while let Some(progress) = client.session_mut().take_report(timed) {
             out.push(Effect::Progress { nonce, epoch, progress: progress.into() });
         }

@@ -108,7 +108,7 @@ pub use self::view::{Admitted, Applicant, AuthRequest, Certificate, Passed, Prin
 use self::will::Wills;
 pub use crate::mqtt::codec::QoS;
 use crate::mqtt::codec::ReasonCode;
-pub use crate::mqtt::session::{HookTopics, OutBuffer, Settings, UserNameRule, WillPolicy};
+pub use crate::mqtt::session::{Ceilings, HookTopics, OutBuffer, Settings, UserNameRule, WillPolicy};
 
 /// One worker.
 #[derive(Debug)]

@@ -198,7 +198,7 @@ impl Core {
             return Ok(Taken::NotYet);
         }
         if metered {
-            self.clients.meter(now, key, frame.total)?;
+            self.clients.meter(now, key, frame.total, frame.is_publish())?;
         }
         if frame.is_publish() {
             let taken = self.on_publish(now, key, frame.first_byte, body)?;

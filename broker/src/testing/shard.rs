@@ -445,7 +445,8 @@ impl Shard {
     fn append(&mut self, at: UnixMillis, batch: &Batch) {
         let first = self.node.next_item;
         let end = first + batch.runs.iter().map(|run| u64::from(run.count)).sum::<u64>();
-        let head = AppendHead { incarnation: self.node.incarnation, worker: WorkerId(0), first, at, ended: Vec::new() };
+        let head =
+            AppendHead { incarnation: self.node.incarnation, worker: WorkerId(0), first, at, ..AppendHead::default() };
         let command = Append::join(&head, &Vec::from_iter(&batch.runs), |_| (self.limits, self.fill));
         // One entry takes only so many items.
         while self.node.next_item < end {

@@ -1,11 +1,11 @@
 //! Ceilings: the highest limits that the operator allows the brokers of an account or a namespace.
 //!
-//! Stored limits never exceed their ceilings, so only this state machine knows of them.
+//! Stored limits never exceed their ceilings. Nodes read a ceiling only where its limit has an exception.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use rookery_base::ids::{AccountId, NamespaceId};
+use rookery_base::ids::{AccountId, BrokerId, NamespaceId};
 use rookery_base::limits::{
     QUEUED_BYTES, RETAINED_BYTES, RETAINED_MESSAGES, USUAL_SESSION_FILTER_BYTES, USUAL_SESSIONS,
 };
@@ -14,11 +14,12 @@ use serde::{Deserialize, Serialize};
 use super::apply::{Answer, Cx};
 use super::backup::Entry;
 use super::brokers::{self, Broker};
+use super::journal::Change;
 use super::limits::BrokerLimits;
 use super::namespaces::Namespace;
 use super::outcome::{Outcome, Refused};
 use super::state::State;
-use super::{accounts, namespaces};
+use super::{accounts, namespaces, queues};
 
 /// The ceiling on the number of brokers. All others have the name of a limit.
 const BROKERS_CEILING: &str = "brokers";
@@ -78,6 +79,14 @@ impl State {
     pub fn ceiling(&self, namespace: NamespaceId, name: &str) -> Option<u64> {
         let scopes = CeilingScope::around(self.namespace(namespace)?);
         scopes.iter().filter_map(|scope| self.ceilings.get(scope)?.get(name)).min().copied()
+    }
+
+    /// The lowest ceiling with this name that applies to a broker.
+    pub fn broker_ceiling(&self, broker: BrokerId, name: &str) -> Option<u64> {
+        if self.ceilings.is_empty() {
+            return None;
+        }
+        self.ceiling(self.broker(broker)?.namespace, name)
     }
 
     /// Checks limits that somebody asks for by name.
@@ -140,7 +149,11 @@ pub(super) fn change(state: &mut State, cx: Cx, scope: CeilingScope, changes: &[
         lower(state, &mut broker);
         if broker.settings.limits != old.settings.limits {
             brokers::store(state, cx, broker, true);
+        } else {
+            // The ceilings also apply to connected bridges.
+            state.note(cx.index, Change::Broker { id: old.id, restricts: false });
         }
+        queues::lower_retention(state, cx, old.id);
     }
     Ok(Outcome::Done)
 }

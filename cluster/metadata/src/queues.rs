@@ -149,6 +149,7 @@ pub(super) fn run(state: &mut State, cx: Cx, change: &QueueChange) -> Answer {
                 updates: 0,
             };
             check_settings(&queue, check_room(state, &queue)?)?;
+            check_retention(state, &queue)?;
             let held = state.queues.iter().map(|(broker, all)| (state.namespace_holder(*broker), all.len()));
             SHARED.check_share(state, (state.namespace_holder(broker), 1), state.queue_count(), held)?;
             edit(state, cx, broker, |all| all.push(queue));
@@ -164,6 +165,7 @@ pub(super) fn run(state: &mut State, cx: Cx, change: &QueueChange) -> Answer {
         QueueChange::Update { broker, name, patch } => {
             let queue = patch.applied_to(state.find_queue(broker, &name)?)?;
             check_changeable(&queue)?;
+            check_retention(state, &queue)?;
             edit(state, cx, broker, |all| {
                 if let Some(old) = all.iter_mut().find(|it| it.id == queue.id) {
                     *old = queue;
@@ -178,6 +180,35 @@ pub(super) fn run(state: &mut State, cx: Cx, change: &QueueChange) -> Answer {
 pub(super) fn restore(state: &mut State, cx: Cx, queue: &NamedQueue) {
     if check_room(state, queue).is_ok() && (1..=MAX_PARTITIONS).contains(&queue.partitions) {
         edit(state, cx, queue.broker, |all| all.push(queue.clone()));
+    }
+}
+
+/// The ceiling on `queue_age_s` also bounds the retention for replays, seconds.
+fn longest_retention(state: &State, broker: BrokerId) -> u32 {
+    state.broker_ceiling(broker, "queue_age_s").and_then(|most| most.try_into().ok()).unwrap_or(u32::MAX)
+}
+
+fn check_retention(state: &State, queue: &NamedQueue) -> Result<(), Refused> {
+    let most = longest_retention(state, queue.broker);
+    if queue.keep_s > most {
+        return Err(Refused::limit(format!(
+            "keep_s={} is longer than the ceiling queue_age_s={most}; only the cluster's operator can raise that",
+            queue.keep_s
+        )));
+    }
+    Ok(())
+}
+
+/// Lowers the retention of the broker's queues to its ceiling.
+pub(super) fn lower_retention(state: &mut State, cx: Cx, broker: BrokerId) {
+    let most = longest_retention(state, broker);
+    if state.queues_of(broker).is_some_and(|all| all.iter().any(|queue| queue.keep_s > most)) {
+        edit(state, cx, broker, |all| {
+            for queue in all.iter_mut().filter(|queue| queue.keep_s > most) {
+                queue.keep_s = most;
+                queue.updates += 1;
+            }
+        });
     }
 }
 

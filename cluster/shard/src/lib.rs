@@ -46,6 +46,7 @@ pub use queues::append::{
     will_key,
 };
 pub use queues::attempts::{Attempts, Failure};
+pub use queues::ceiling::ShardCeiling;
 pub use queues::extras::Drops;
 pub use queues::filters::{Demand, FilterChange, QueuedFilters, is_queued};
 pub use queues::partitions::{NamedPartition, PartitionOptions, PartitionTerms, SavedPartition};
@@ -59,6 +60,7 @@ pub use queues::terms::BrokerTerms;
 pub use queues::trim::{Lifetime, Trim};
 pub use queues::{QueueSpan, QueueUsage};
 pub use sessions::bounds::{Bounded, ShardLimits, Tally};
+pub use sessions::totals::{SessionCount, SessionLimits, SessionUse};
 pub use snapshot::retention_of;
 pub use state::{Held, Revocation, ShardState, ShardView};
 

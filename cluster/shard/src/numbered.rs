@@ -288,12 +288,22 @@ impl ShardState {
             Proposal::Recall { key, nonce, after } => {
                 Some(self.recall(key, Claimant { incarnation, nonce: *nonce }, after.as_ref()))
             }
+            Proposal::Subscribe { key, changes, .. } if self.lacks_filter(key, changes) => {
+                Some(Outcome::Refused(Refusal::QuotaExceeded))
+            }
             Proposal::Subscribe { changes, .. } => self.filters_to_await(changes),
             Proposal::Share { key, membership } if membership.joins => Some(self.repeat_membership(key, membership)),
             Proposal::Describe { key, session, after } => Some(self.describe(key, *session, after.as_ref())),
             _ => None,
         };
         standing.unwrap_or(Outcome::Spent)
+    }
+
+    /// Whether the client's session lacks a filter that these changes add. Then they were refused.
+    fn lacks_filter(&self, key: &ClaimKey, changes: &[(Arc<str>, Option<u64>)]) -> bool {
+        self.sessions.get(key).is_some_and(|session| {
+            changes.iter().any(|(filter, options)| options.is_some() && !session.subscriptions.contains_key(filter))
+        })
     }
 
     fn proposed_claim(&mut self, key: &ClaimKey, claim: Claim, terms: ClaimTerms, out: &mut Vec<Effect>) -> Outcome {

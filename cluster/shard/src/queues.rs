@@ -2,6 +2,7 @@
 
 pub(crate) mod append;
 pub(crate) mod attempts;
+pub(crate) mod ceiling;
 pub(crate) mod dead_letters;
 pub(crate) mod enqueue;
 pub(crate) mod extras;
@@ -30,6 +31,7 @@ use rookery_base::small_map::deserialize_tree;
 use rookery_storage::messages::{Key, Retention};
 use serde::{Deserialize, Serialize};
 
+use self::ceiling::{Reserved, Reserves};
 use self::extras::BrokerExtras;
 use self::once::Seen;
 use self::partitions::NamedPartition;
@@ -91,6 +93,9 @@ pub(super) struct Queues {
     /// The number of jobs with [attempts](attempts::Attempts) of each broker that has any. Derived from `by_id`.
     #[serde(skip)]
     pub(super) attempted: BTreeMap<BrokerId, usize>,
+    /// Derived from `by_id`.
+    #[serde(skip)]
+    pub(super) reserves: Reserves,
     /// Stored in [`extras::Tables`].
     #[serde(skip)]
     pub(super) brokers: BTreeMap<BrokerId, BrokerExtras>,
@@ -117,7 +122,11 @@ impl Queues {
         let queue = self.by_id.get_mut(&id)?;
         let (size, due, next) = (queue.size(), queue.due(), queue.next());
         let attempted = queue.attempted();
+        let reserved = Reserved::by(queue);
         let result = change(queue);
+        if Reserved::by(queue) != reserved {
+            self.reserves.replace(queue.owner.broker, id, reserved, Reserved::by(queue));
+        }
         debug_assert!(queue.next() >= next, "a position was used twice");
         if queue.attempted() != attempted {
             let count = self.attempted.entry(queue.owner.broker).or_default();
@@ -255,7 +264,7 @@ impl ShardState {
     /// Derives what a snapshot lacks of the queues. False if no shard can have made them.
     pub(super) fn derive_queues(&mut self) -> bool {
         let sessions = self.sessions.iter().map(|(key, session)| (QueueId::from(session.id), key));
-        let Queues { by_id, shared, partitions, streams, usage, due, attempted, .. } = &mut self.queues;
+        let Queues { by_id, shared, partitions, streams, usage, due, attempted, reserves, .. } = &mut self.queues;
         let further = partitions.iter().flat_map(|(key, it)| it.further_queues().map(move |id| (id, key)));
         let owners: BTreeMap<QueueId, &ClaimKey> =
             sessions.chain(shared.iter().map(|(key, it)| (it.id, key))).chain(further).collect();
@@ -267,6 +276,7 @@ impl ShardState {
                 *held = *held + queue.size();
             }
             due.extend(queue.due().map(|at| (at, *id)));
+            reserves.replace(owner.broker, *id, None, Reserved::by(queue));
             if queue.attempted() > 0 {
                 *attempted.entry(owner.broker).or_default() += queue.attempted();
             }

@@ -7,3 +7,4 @@ pub(crate) mod identities;
 pub(crate) mod migrate;
 pub(crate) mod restrictions;
 pub(crate) mod roster;
+pub(crate) mod totals;

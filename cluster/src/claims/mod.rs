@@ -11,6 +11,7 @@
 mod lead;
 mod local_shards;
 mod migrate;
+mod permits;
 pub mod protocol;
 mod queries;
 mod streams;
@@ -39,9 +40,12 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 pub use self::local_shards::LocalShards;
+use self::permits::{Decision, Permit};
 use self::protocol::leader::{self, Leader};
 use self::protocol::notices::NoticeQueues;
+use self::protocol::permits::Applicants;
 use self::protocol::registry::{self, Action, Bounds, Purpose, Registry, Request};
+use self::protocol::stream::Answer;
 use self::streams::Streams;
 use crate::control::{ClaimsPort, Notice, SharedControl, SharedMeta};
 use crate::feeds::Feeds;
@@ -84,6 +88,7 @@ struct Inner {
     /// Wakes the task that waits for the registry's timer.
     timer_set: Notify,
     streams: Streams,
+    applicants: Mutex<Applicants<Decision>>,
     /// Events to be posted to workers. Bounded by the number of claims, and by the size of notices.
     outgoing: Mutex<Vec<(WorkerId, ClaimEvent)>>,
     /// Wakes the task that posts them.
@@ -113,6 +118,7 @@ impl Claims {
             node,
             streams: Streams::new(clock.clone(), consensus.clone(), meta.clone(), shards.clone(), Handle::current()),
             clock,
+            applicants: Mutex::default(),
             outgoing: Mutex::default(),
             has_outgoing: Notify::new(),
             leader: Mutex::default(),
@@ -260,7 +266,7 @@ impl Claims {
         match action {
             Action::Post(worker, event) => self.post(worker, event),
             Action::PostNow(worker, event) => self.post_now(worker, ClusterEvent::Claim(event)),
-            Action::Propose(request) => self.propose_for_connection(request),
+            Action::Propose(request) => self.propose_for_connection(request, None),
             Action::Expedite(key) => self.0.streams.expedite(self.0.meta.group_of(key.broker, &key.client)),
             Action::GiveUp(claim) => {
                 let sent = claim.proposal.is_some_and(|(group, ticket)| self.0.streams.give_up(group, ticket));
@@ -270,10 +276,19 @@ impl Claims {
         }
     }
 
-    fn propose_for_connection(&self, Request { incarnation, key, proposal, urgency, purpose }: Request) {
+    fn propose_for_connection(
+        &self,
+        Request { incarnation, key, proposal, urgency, purpose }: Request,
+        permit: Option<Permit>,
+    ) {
         let group = self.0.meta.group_of(key.broker, &key.client);
         let (sessions, returned) = (self.clone(), purpose.clone());
-        let waiter = Box::new(move |answer| sessions.update(|registry, now| registry.answered(now, returned, answer)));
+        let waiter = Box::new(move |answer: Answer| match returned {
+            Purpose::Claim(key, by) if permit.is_none() && sessions.needs_permit(&key, &answer) => {
+                sessions.0.runtime.spawn(sessions.clone().claim_with_permit(key, by));
+            }
+            purpose => sessions.update(|registry, now| registry.answered(now, purpose, answer)),
+        });
         match (self.0.streams.push(incarnation, group, proposal, urgency, waiter), purpose) {
             (Ok(ticket), Purpose::Claim(_, by)) => self.0.registry.lock().queued(by, group, ticket),
             (Ok(_), _) => {}

@@ -74,7 +74,7 @@ impl Claims {
         let until = self.0.clock.now() + ANSWER_WITHIN;
         let expected = self.expect(proposal);
         loop {
-            match self.propose_and_wait(key, by, proposal.clone()).await.ok()? {
+            match self.propose_within_limits(key, by, proposal).await.ok()? {
                 Outcome::NoQueuesYet if self.0.clock.now() < until => tokio::time::sleep(ASK_AGAIN).await,
                 Outcome::Subscribed { version } => return self.await_filters(key, version, expected).await,
                 outcome => return Some(outcome),

@@ -1,7 +1,7 @@
 //! Driver of the streams of proposals from this node to the shards (R13). Each stream has a task, and one more task
 //! flushes all of them. [`Stream`] decides what is sent, and when.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -10,9 +10,9 @@ use futures_util::{FutureExt, StreamExt};
 use parking_lot::Mutex;
 use rookery_base::clock::SharedClock;
 use rookery_base::consensus::{BoxFuture, ProposeError, SharedConsensus};
-use rookery_base::ids::{Epoch, GroupId, Incarnation, Sequence};
+use rookery_base::ids::{BrokerId, Epoch, GroupId, Incarnation, Sequence};
 use rookery_base::limits::PROPOSAL_QUEUE;
-use rookery_shard::{Proposal, Round, Ticket};
+use rookery_shard::{ClaimKey, Proposal, Round, ShardLimits, Ticket};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinSet;
@@ -48,6 +48,18 @@ struct Context {
     meta: SharedMeta,
     shards: LocalShards,
     flusher: Arc<Flusher>,
+    /// The clients that have a [permit](super::permits).
+    permitted: Arc<Mutex<BTreeSet<ClaimKey>>>,
+}
+
+impl Context {
+    fn limits(&self, key: &ClaimKey) -> Option<ShardLimits> {
+        match self.meta.session_limits(key.broker) {
+            Some(limits) if self.permitted.lock().contains(key) => Some(limits.counted()),
+            Some(limits) => Some(limits.uncounted()),
+            None => self.meta.shard_limits(key.broker),
+        }
+    }
 }
 
 /// The stream to one shard. Only its task proposes, which keeps the order.
@@ -85,7 +97,7 @@ impl Streams {
     ) -> Self {
         let (flusher, mut tasks) = (Arc::<Flusher>::default(), JoinSet::new());
         tasks.spawn_on(flusher.clone().run(clock.clone()), &runtime);
-        let context = Context { clock, consensus, meta, shards, flusher };
+        let context = Context { clock, consensus, meta, shards, flusher, permitted: Arc::default() };
         Self { context, runtime, by_group: Mutex::default(), tasks: Mutex::new(tasks) }
     }
 
@@ -128,6 +140,15 @@ impl Streams {
     pub(super) fn known_epoch(&self, group: GroupId) -> Epoch {
         let heard = self.existing(group).map_or(Epoch(0), |stream| stream.state.lock().heard());
         heard.max(self.context.shards.epoch(group))
+    }
+
+    /// A count has found room for the next proposal of this client.
+    pub(super) fn permit(&self, key: ClaimKey) {
+        self.context.permitted.lock().insert(key);
+    }
+
+    pub(super) fn end_permits(&self, broker: BrokerId) {
+        self.context.permitted.lock().retain(|key| key.broker != broker);
     }
 
     /// Makes everything in the queue of a stream urgent.
@@ -244,7 +265,7 @@ impl ShardStream {
         let (mut in_flight, mut round) = (InFlight::new(), Round::default());
         loop {
             let now = self.context.clock.now();
-            let next = self.state.lock().next(now, |broker| self.context.meta.shard_limits(broker));
+            let next = self.state.lock().next(now, |key| self.context.limits(key));
             let pause = match next {
                 Next::Propose(batch) => {
                     if batch.round != round {

@@ -13,7 +13,7 @@ use rookery_base::consensus::{BoxFuture, ProposeError};
 use rookery_base::ids::{BrokerId, CellId, GroupId, Incarnation, IncarnationNumber, LogIndex, NodeId};
 use rookery_base::level::Level;
 use rookery_metadata::{CommandBody, HomeChange, Metadata, NodeCard, Outcome, State};
-use rookery_shard::ShardLimits;
+use rookery_shard::{SessionLimits, SessionUse, ShardLimits};
 
 use super::MetaPort;
 
@@ -121,6 +121,16 @@ impl MetaPort for NodeMetadata {
         let view = self.metadata.view();
         let limits = &view.broker(broker)?.settings.limits;
         Some(ShardLimits::share(limits.sessions, limits.session_filter_bytes, view.shards_of_broker(broker)))
+    }
+
+    fn session_limits(&self, broker: BrokerId) -> Option<SessionLimits> {
+        let view = self.metadata.view();
+        let limits = &view.broker(broker)?.settings.limits;
+        let most = |name| view.broker_ceiling(broker, name).unwrap_or(u64::MAX);
+        let ceiling = SessionUse { sessions: most("sessions"), filter_bytes: most("session_filter_bytes") };
+        let shards = view.shards_of_broker(broker);
+        (view.level() >= Level::USAGE)
+            .then(|| SessionLimits::new(limits.sessions, limits.session_filter_bytes, ceiling, shards))
     }
 
     fn deleted(&self, brokers: Vec<BrokerId>) -> BoxFuture<'_, Result<Vec<BrokerId>, ProposeError>> {

@@ -9,7 +9,7 @@ use rookery_base::ids::{BrokerId, CellId, Epoch, GroupId, Incarnation, LogIndex,
 use rookery_base::level::Level;
 use rookery_proto::control::{ClientsRequest, ClientsResponse};
 use rookery_shard::worker_api::SessionGrant;
-use rookery_shard::{ClaimKey, Claimant, Refusal, ShardLimits};
+use rookery_shard::{ClaimKey, Claimant, Refusal, SessionLimits, ShardLimits};
 use tonic::Status;
 
 use crate::leases::{Renewal, Verdict};
@@ -25,6 +25,10 @@ pub trait MetaPort: Send + Sync + 'static {
     fn group_of(&self, broker: BrokerId, client: &str) -> GroupId;
     /// What a broker may have in one shard. `None` if this node does not know the broker.
     fn shard_limits(&self, broker: BrokerId) -> Option<ShardLimits>;
+    /// What a broker may have in all shards. It replaces `shard_limits` once all nodes can count sessions.
+    fn session_limits(&self, _broker: BrokerId) -> Option<SessionLimits> {
+        None
+    }
     /// Those of `brokers` that do not exist. This may include a broker that was created after the call began.
     fn deleted(&self, brokers: Vec<BrokerId>) -> BoxFuture<'_, Result<Vec<BrokerId>, ProposeError>>;
     /// The committed level (R17).

@@ -8,8 +8,8 @@ use futures_util::{FutureExt, StreamExt};
 use parking_lot::Mutex;
 use rookery_base::consensus::BoxFuture;
 use rookery_base::ids::{GroupId, Incarnation, WorkerId};
-use rookery_shard::Outcome;
 use rookery_shard::worker_api::{FeedEvent, Run};
+use rookery_shard::{Outcome, ShardCeiling};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
@@ -117,9 +117,14 @@ impl Appender {
         let at = host.stamp();
         let terms = |broker| (host.limits(broker).each, self.pressure.lock().fill(broker));
         for key in due {
+            let ceiling = |broker| {
+                let ceiling = host.ceiling(broker)?;
+                let elsewhere = self.pressure.lock().held_outside(broker, key.1);
+                Some(ShardCeiling::new(ceiling, elsewhere, self.config.shards.len()))
+            };
             let next = || {
                 let State { streams, ended, .. } = &mut *self.state.lock();
-                streams.get_mut(&key)?.next((at, ended), terms)
+                streams.get_mut(&key)?.next((at, ended), terms, ceiling)
             };
             while let Some((command, bytes)) = next() {
                 let consensus = self.config.consensus.clone();

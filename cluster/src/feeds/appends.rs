@@ -12,7 +12,7 @@ use rookery_base::clock::UnixMillis;
 use rookery_base::ids::{BrokerId, Incarnation, IncarnationNumber, NodeId, WorkerId};
 use rookery_base::limits::FORWARD_BATCH_BYTES;
 use rookery_shard::worker_api::Run;
-use rookery_shard::{Append, AppendHead, BrokerFill, Outcome, QueueLimits};
+use rookery_shard::{Append, AppendHead, BrokerFill, Outcome, QueueLimits, ShardCeiling};
 
 /// Commands of one round that may be unanswered. Further batches wait, and share a command.
 const IN_FLIGHT: usize = 48;
@@ -113,6 +113,7 @@ impl AppendStream {
         &mut self,
         (at, ended): (UnixMillis, &Ended),
         terms: impl Fn(BrokerId) -> (QueueLimits, BrokerFill),
+        ceiling: impl Fn(BrokerId) -> Option<ShardCeiling>,
     ) -> Option<(Proposed, Bytes)> {
         if !self.is_due() {
             return None;
@@ -130,7 +131,8 @@ impl AppendStream {
         let ((incarnation, worker), first) = (self.from, self.batches[from].numbers.start);
         let news = ended.last.iter().filter(|_| self.has_ended < ended.version);
         let news = news.map(|(node, number)| Incarnation { node: *node, number: *number }).collect();
-        let command = Append::join(&AppendHead { incarnation, worker, first, at, ended: news }, &runs, terms);
+        let ceilings = runs.iter().filter_map(|run| Some((run.broker, ceiling(run.broker)?))).collect();
+        let command = Append::join(&AppendHead { incarnation, worker, first, at, ended: news, ceilings }, &runs, terms);
         let end = self.batches[self.proposed - 1].numbers.end;
         Some((Proposed { round: self.round, end, has_ended: ended.version }, command))
     }

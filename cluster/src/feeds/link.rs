@@ -8,10 +8,11 @@ use futures_util::stream::{self, BoxStream, StreamExt};
 use parking_lot::Mutex;
 use rookery_base::backoff::Backoff;
 use rookery_base::consensus::GroupStatus;
-use rookery_base::ids::{GroupId, NodeId, Nonce, WorkerId};
+use rookery_base::ids::{BrokerId, GroupId, NodeId, Nonce, WorkerId};
 use rookery_base::level::Level;
+use rookery_shard::SessionCount;
 use rookery_shard::worker_api::{
-    ClusterEvent, Consumer, ConsumerOrder, FeedEvent, FeedOrder, InterestChange, Job, Reader, Receipt,
+    ClusterEvent, Consumer, ConsumerOrder, FeedEvent, FeedOrder, InterestChange, Job, Owner, Reader, Receipt,
 };
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::{sleep, timeout};
@@ -45,6 +46,8 @@ struct State {
     requested: Arc<Notify>,
     /// Who waits for [`Reply::Announced`], by ticket.
     expecting: BTreeMap<u64, oneshot::Sender<Announced>>,
+    /// The unanswered [`Request::CountSessions`], by ticket. Each new link repeats them.
+    counting: BTreeMap<u64, (Request, oneshot::Sender<SessionCount>)>,
     last_ticket: u64,
 }
 
@@ -116,6 +119,21 @@ impl Link {
         };
         self.change(|following| following.request(Request::Expect(ticket, filters)));
         Expected { link: self.clone(), ticket, announced }
+    }
+
+    pub(super) async fn count_sessions(&self, broker: BrokerId, largest: Option<Owner>) -> SessionCount {
+        let (tell, counted) = oneshot::channel();
+        let request = {
+            let State { counting, last_ticket, .. } = &mut *self.state.lock();
+            *last_ticket += 1;
+            let request = Request::CountSessions(*last_ticket, broker, largest);
+            counting.retain(|_, (_, waiting)| !waiting.is_closed());
+            counting.insert(*last_ticket, (request.clone(), tell));
+            request
+        };
+        self.change(|following| following.request(request));
+        // The sender stays until it has sent.
+        counted.await.unwrap_or_default()
     }
 
     pub(super) async fn await_filters(&self, version: u64) {
@@ -194,7 +212,11 @@ impl Link {
 
     fn begin_link(self: &Arc<Self>) -> BoxStream<'static, Vec<Request>> {
         let mut state = self.state.lock();
-        state.following.begin_link();
+        let State { following, counting, .. } = &mut *state;
+        following.begin_link();
+        for (request, _) in counting.values() {
+            following.request(request.clone());
+        }
         let next = async |(link, requested): (Arc<Self>, Arc<Notify>)| {
             loop {
                 match link.requests_for(&requested)? {
@@ -275,6 +297,12 @@ impl Link {
                 if let Some(waiting) = waiting {
                     // The subscriber may have stopped waiting.
                     let _ = waiting.send(announced);
+                }
+            }
+            Reply::Sessions(ticket, count) => {
+                if let Some((_, waiting)) = self.state.lock().counting.remove(&ticket) {
+                    // The count may have timed out.
+                    let _ = waiting.send(count);
                 }
             }
             Reply::Jobs(jobs) => self.pass_jobs(jobs.into_iter()),

@@ -31,7 +31,7 @@ mod wire;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use futures_util::future::OptionFuture;
+use futures_util::future::{OptionFuture, join_all};
 use parking_lot::Mutex;
 use rookery_base::clock::{SharedClock, UnixMillis};
 use rookery_base::consensus::{BoxFuture, SharedConsensus};
@@ -42,10 +42,10 @@ use rookery_base::topics::{NamedQueue, ReplayFrom};
 use rookery_metadata::Usage;
 use rookery_net::SharedPeers;
 use rookery_shard::worker_api::{
-    ClusterEvent, Consumer, ConsumerOrder, FeedEvent, FeedOrder, FeedPort, QueueReport, Reader, Run, Sharding,
+    ClusterEvent, Consumer, ConsumerOrder, FeedEvent, FeedOrder, FeedPort, Owner, QueueReport, Reader, Run, Sharding,
     SharedWorkerPort,
 };
-use rookery_shard::{Command, QueueSize};
+use rookery_shard::{Command, QueueSize, SessionCount};
 use rookery_storage::retained::Lag;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
@@ -71,6 +71,8 @@ const READERS_OF_DROPPED: usize = 64;
 pub trait FeedsHost: Send + Sync + 'static {
     /// What a broker's queues may hold.
     fn limits(&self, broker: BrokerId) -> BrokerQueueLimits;
+    /// The operator's ceiling on all queues of a broker together.
+    fn ceiling(&self, broker: BrokerId) -> Option<QueueSize>;
     /// The named queues of all brokers, and the index of the metadata that has them.
     fn named_queues(&self) -> (LogIndex, Vec<Arc<Vec<NamedQueue>>>);
     /// See [`Sharding::time`].
@@ -232,6 +234,21 @@ impl Feeds {
     /// What a broker's queues hold in all shards, as their leaders have last reported it.
     pub fn queued_of(&self, broker: BrokerId) -> QueueSize {
         self.0.pressure.lock().held(broker).unwrap_or_default()
+    }
+
+    /// Asks the leaders of all shards for a broker's sessions. Waits for as long as a shard has no leader.
+    pub(crate) async fn count_sessions(&self, broker: BrokerId) -> SessionCount {
+        let count = self.sum_sessions(broker, None).await;
+        match count.largest {
+            // In some shards, another identity may be the largest.
+            Some((owner, held)) if held != count.total => self.sum_sessions(broker, Some(owner)).await,
+            _ => count,
+        }
+    }
+
+    async fn sum_sessions(&self, broker: BrokerId, largest: Option<Owner>) -> SessionCount {
+        let counts = Vec::from_iter(self.0.links.values().map(|link| link.count_sessions(broker, largest)));
+        SessionCount::sum(&join_all(counts).await)
     }
 
     /// The number of shards for which this node refuses publishes, because a disk is nearly full.

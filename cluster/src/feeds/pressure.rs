@@ -136,6 +136,12 @@ impl Pressure {
         self.usage.get(&broker).map(|shards| shards.values().fold(QueueSize::default(), |all, one| all + *one))
     }
 
+    /// What a broker's queues hold in the other shards.
+    pub(super) fn held_outside(&self, broker: BrokerId, shard: GroupId) -> QueueSize {
+        let others = self.usage.get(&broker).into_iter().flatten().filter(|(other, _)| **other != shard);
+        others.fold(QueueSize::default(), |all, (_, one)| all + *one)
+    }
+
     /// A broker is large if its queued and retained bytes are at least the average of the brokers with messages.
     fn find_large_brokers(&mut self) {
         let mut large = BTreeSet::new();

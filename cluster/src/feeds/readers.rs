@@ -232,6 +232,8 @@ impl Readers {
                 self.expected.seen(link, number);
                 self.expected.waiting().for_each(|link| wake(&mut self.woken, link));
             }
+            // The source answers it from the shard's state.
+            Request::CountSessions(..) => {}
             Request::Filters(after) => follower.asked = Some(after),
             Request::Await(highest, nodes) => {
                 let lowest = follower.awaited.as_ref().map_or(highest, |earlier| earlier.lowest);

@@ -81,7 +81,8 @@ impl Sources {
         };
         let deposed = async move { until_leader(&consensus, shard, |status| !status.leads).await }.boxed();
         let (replies, unreadable) = Default::default();
-        let serving = Serving { source, link, woken, requests, term, deposed, replies, unreadable };
+        let serving =
+            Serving { sources: self.clone(), source, link, woken, requests, term, deposed, replies, unreadable };
         Some(stream::unfold(serving, async |mut serving| Some((serving.next().await?, serving))).boxed())
     }
 }
@@ -125,6 +126,9 @@ impl Source {
     /// The store has these further messages.
     pub(super) fn queued(&self, queued: &Queued, state: &ShardState) {
         self.change(|readers| {
+            if queued.must_report_usage {
+                readers.set_usage(state.queue_usage().clone());
+            }
             for queue in readers.has_readers().then(|| queued.queues()).into_iter().flatten() {
                 readers.touch(queue);
                 readers.dispatchers.touch(queue);
@@ -272,6 +276,7 @@ impl Term {
 
 /// One link.
 struct Serving {
+    sources: Sources,
     source: Arc<Source>,
     link: LinkId,
     woken: Arc<Notify>,
@@ -301,6 +306,7 @@ impl Serving {
                 () = &mut self.deposed => return None,
                 requests = self.requests.next() => {
                     let requests = requests?;
+                    self.count_sessions(&requests)?;
                     self.source.change(|it| requests.into_iter().for_each(|request| it.on_request(link, request)));
                 }
                 Some((queues, _)) = read_again => self.source.change(|it| queues.into_iter().for_each(|queue| it.touch(queue))),
@@ -324,6 +330,17 @@ impl Serving {
             let messages = self.read().await;
             self.replies.extend(message_replies(messages));
         }
+    }
+
+    /// Answers the requests for counts. `None` if the replica has left this node.
+    fn count_sessions(&mut self, requests: &[Request]) -> Option<()> {
+        for request in requests {
+            if let Request::CountSessions(ticket, broker, largest) = *request {
+                let count = self.sources.read(self.term.shard, |state| state.count_sessions(broker, largest))?;
+                self.replies.push_back(Reply::Sessions(ticket, count));
+            }
+        }
+        Some(())
     }
 
     /// Gives some readers their turns.

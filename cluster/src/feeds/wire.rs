@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use rookery_base::ids::{BrokerId, Incarnation, QueueId};
-use rookery_shard::worker_api::{Consumer, ConsumerOrder, FeedOrder, Job, JobTerms, Reader, Stretch};
-use rookery_shard::{FilterChange, QueueSize};
+use rookery_shard::worker_api::{Consumer, ConsumerOrder, FeedOrder, Job, JobTerms, Owner, Reader, Stretch};
+use rookery_shard::{FilterChange, QueueSize, SessionCount};
 use rookery_storage::messages::Positions;
 use serde::{Deserialize, Serialize};
 
@@ -38,6 +38,8 @@ pub(super) enum Request {
     Forget(u64),
     /// All its workers have applied the [`Reply::Early`] with this number, which came on this link.
     SeenEarly(u64),
+    /// Asks for [`Reply::Sessions`] with this ticket. See [`rookery_shard::ShardState::count_sessions`].
+    CountSessions(u64, BrokerId, Option<Owner>),
 }
 
 /// From the leader to a node.
@@ -73,6 +75,8 @@ pub(super) enum Reply {
     Early(u64, Vec<(Filter, bool)>),
     /// Answers [`Request::Expect`] with this ticket.
     Announced(u64, Announced),
+    /// Answers [`Request::CountSessions`] with this ticket.
+    Sessions(u64, SessionCount),
 }
 
 /// This version has the expected filters, and these nodes send their messages already.
@@ -105,6 +109,7 @@ impl Request {
             Self::Consume(_, ConsumerOrder::Hold(jobs)) => 40 + 70 * jobs.len(),
             Self::Await(_, nodes) => 40 + 20 * nodes.len(),
             Self::Expect(_, filters) => 40 + filters.iter().map(|(_, filter)| 24 + filter.len()).sum::<usize>(),
+            Self::CountSessions(..) => 80,
             _ => 40,
         }
     }

@@ -171,6 +171,9 @@ impl Hubs {
                 Ok(_) => Err(Problem::new(503, "another node does not respond; the message may be delivered")),
             };
         }
+        let counted =
+            self.parts.local.count_against_ceilings(by.broker, &by.client, by.settings.ceilings, publish.payload.len());
+        counted.map_err(|why| problem(&why))?;
         if by.settings.hook.as_ref().is_some_and(|hook| hook.selects(&publish.topic)) {
             publish.payload = self.hooked(&by, &publish).await?;
         }

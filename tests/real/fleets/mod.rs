@@ -1,5 +1,6 @@
 //! Devices and servers that were set up for another broker.
 
+mod ceilings;
 mod certificates;
 mod mosquitto;
 mod passwords;

@@ -47,9 +47,14 @@ impl Client {
     /// 0x96: more packets per second than the tenant's settings allow.
     pub(super) fn meter(&mut self, now: Moment, bytes: usize) -> Result<bool, Ending> {
         let (settings, meter) = (&self.admitted.settings, &mut self.meter);
-        meter.rates().count(now, (settings.packets_per_second, settings.bytes_per_second), bytes)?;
+        let limits = (settings.packets_per_second, settings.bytes_per_second);
+        if settings.exempt {
+            meter.rates().owe(now, limits, bytes);
+        } else {
+            meter.rates().count(now, limits, bytes)?;
+        }
         let waited = meter.waits;
-        meter.waits = meter.rates().must_wait(now, settings.bytes_per_second);
+        meter.waits = meter.rates().is_in_debt(now, limits);
         Ok(meter.waits && !waited)
     }
 
@@ -65,9 +70,10 @@ impl Client {
         }
     }
 
-    /// Whether the client still has to wait because of its rate of bytes. If the limit was removed, the wait ends.
+    /// Whether the client still has to wait because of its rates. If the limit was removed, the wait ends.
     pub(super) fn still_waits(&mut self, now: Moment) -> bool {
-        self.meter.waits = self.meter.rates().must_wait(now, self.admitted.settings.bytes_per_second);
+        let settings = &self.admitted.settings;
+        self.meter.waits = self.meter.rates().is_in_debt(now, (settings.packets_per_second, settings.bytes_per_second));
         self.meter.waits
     }
 

@@ -241,9 +241,12 @@ impl Clients {
     ///
     /// # Errors
     /// 0x96: more packets per second than the tenant's settings allow.
-    pub fn meter(&mut self, now: Moment, key: ConnKey, bytes: usize) -> Result<(), Ending> {
+    pub fn meter(&mut self, now: Moment, key: ConnKey, bytes: usize, is_publish: bool) -> Result<(), Ending> {
         // Some of a local client's packets are the node's own. Its owner counts what the real client sends.
-        if self.conn(key).is_some_and(|conn| conn.is_local) {
+        // A link has no such owner.
+        if self.conn(key).is_some_and(|conn| conn.is_local)
+            && !(is_publish && self.served(key).is_some_and(|client| client.settings().exempt))
+        {
             return Ok(());
         }
         if let Some(client) = self.active(key)

@@ -24,6 +24,9 @@ const MOST_CREDIT: u64 = 1 << 20;
 /// for the timed report, and neither do messages with [`REPORT_BYTES`].
 const REPORT_STEPS: usize = 1000;
 const REPORT_BYTES: u64 = SERVED_SLACK.bytes / 8;
+/// The same two sizes under a small ceiling, where finished messages take the room of new ones.
+const EARLY_REPORT_STEPS: usize = 32;
+const EARLY_REPORT_BYTES: u64 = 16 << 10;
 /// Limits the reports in flight that [`Feed::report_retained_queued`] adds, because a SUBSCRIBE may have many filters.
 const RETAINED_REPORTS: usize = 8;
 
@@ -238,6 +241,11 @@ impl Feed {
         }
         let more = u32::try_from(freed + self.credit - before).unwrap_or(u32::MAX);
         (more > 0).then_some(FeedOrder::Credit(more))
+    }
+
+    /// Whether a broker with [small queues](super::Ceilings::has_small_queues) needs the timed report now.
+    pub fn has_early_report(&self) -> bool {
+        (self.steps.len() >= EARLY_REPORT_STEPS || self.step_bytes >= EARLY_REPORT_BYTES) && self.reports.is_empty()
     }
 
     fn must_report(&self) -> bool {

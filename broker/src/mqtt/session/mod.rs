@@ -51,7 +51,7 @@ pub use publish::Incoming;
 pub use rate::Rates;
 pub use reason::Ending;
 use rookery_base::clock::Moment;
-pub use settings::{HookTopics, Settings, UserNameRule, WillPolicy};
+pub use settings::{Ceilings, HookTopics, Settings, UserNameRule, WillPolicy};
 pub use share::Undelivered;
 pub use transient::{Tolerance, ask_for_reason_codes};
 pub use unsent::Unsent;

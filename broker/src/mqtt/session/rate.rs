@@ -32,6 +32,21 @@ impl Rates {
         Ok(())
     }
 
+    /// As [`Rates::count`], but both limits may be exceeded. See [`Rates::is_in_debt`].
+    pub fn owe(&mut self, now: Moment, (packets, bytes): (u32, u32), size: usize) {
+        if packets != 0 {
+            self.packets.owe(now, packets, 1);
+        }
+        if bytes != 0 {
+            self.bytes.owe(now, bytes, size as u64);
+        }
+    }
+
+    /// Whether the client has exceeded one of these limits of packets and of bytes per second.
+    pub fn is_in_debt(&self, now: Moment, (packets, bytes): (u32, u32)) -> bool {
+        packets != 0 && self.packets.in_debt(now) || self.must_wait(now, bytes)
+    }
+
     /// Whether the client has exceeded this limit of bytes per second, so that nothing may be read from it now.
     pub fn must_wait(&self, now: Moment, bytes: u32) -> bool {
         bytes != 0 && self.bytes.in_debt(now)

@@ -89,6 +89,23 @@ pub struct Settings {
     pub pushed: Vec<String>,
     /// Whether the broker is a hub.
     pub is_hub: bool,
+    /// The operator's ceilings.
+    pub ceilings: Ceilings,
+}
+
+/// The operator's ceilings on a broker, for traffic that is exempt from the broker's own limits. 0: no ceiling.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Ceilings {
+    /// Connections on one node.
+    pub connections: u32,
+    /// The lower one of the ceilings on packets and on publishes, for one connection.
+    pub messages_per_second: u32,
+    /// Bytes that one connection may send per second.
+    pub bytes_per_second: u32,
+    /// Subscriptions of one client.
+    pub subscriptions: u32,
+    /// Whether the queues have so little room that acknowledgements cannot wait for the timed report.
+    pub has_small_queues: bool,
 }
 
 impl Settings {
@@ -100,7 +117,7 @@ impl Settings {
     }
 
     /// The broker's settings for a session of the node itself. The limits for its connection and for its filter come
-    /// from `own`.
+    /// from `own`. Only ceilings limit its rates, and they slow it down instead of refusing its messages.
     #[must_use]
     pub fn with_exemptions(&self, own: &Self) -> Self {
         Self {
@@ -112,10 +129,10 @@ impl Settings {
             receive_maximum: own.receive_maximum,
             send_maximum: own.send_maximum,
             keep_alive_maximum: own.keep_alive_maximum,
-            connections: own.connections,
-            packets_per_second: own.packets_per_second,
-            bytes_per_second: own.bytes_per_second,
-            publishes_per_second: own.publishes_per_second,
+            connections: self.ceilings.connections,
+            packets_per_second: self.ceilings.messages_per_second,
+            bytes_per_second: self.ceilings.bytes_per_second,
+            publishes_per_second: 0,
             wildcard_available: own.wildcard_available,
             max_topic_bytes: own.max_topic_bytes,
             max_topic_levels: own.max_topic_levels,
@@ -201,6 +218,7 @@ impl Default for Settings {
             hook: None,
             queues: None,
             exempt: false,
+            ceilings: Ceilings::default(),
             writes_link_notes: false,
             pushed: Vec::new(),
             is_hub: false,

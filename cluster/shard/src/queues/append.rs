@@ -3,6 +3,8 @@
 //! Each worker of each incarnation numbers its items for a shard from 0, and the shard takes only the next one. So a
 //! command may be repeated, in whole or in part, and none overtakes another.
 
+use std::collections::BTreeMap;
+
 use bytes::{Bytes, BytesMut};
 use rookery_base::clock::UnixMillis;
 use rookery_base::consensus::UnknownCommand;
@@ -10,12 +12,15 @@ use rookery_base::ids::{BrokerId, Epoch, GroupId, Incarnation, QueueId, SessionI
 use rookery_base::topics::name_hash;
 use serde::{Deserialize, Serialize, Serializer};
 
+use super::ceiling::ShardCeiling;
 use super::queue_limits::{BrokerFill, QueueLimits};
 use crate::command::{decode, encode};
 use crate::worker_api::Run;
 
 /// The first byte. That of a [`Command`](crate::Command) is 1.
 const VERSION: u8 = 2;
+/// The first byte of a command that begins with [`AppendHead::ceilings`]. Ceilings exist only from level 14 on.
+const WITH_CEILINGS: u8 = 3;
 
 /// The command. It can be large, so it borrows its topics and contents from the encoded bytes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,6 +45,9 @@ pub struct AppendHead {
     pub at: UnixMillis,
     /// Incarnations that have ended. Their clients may publish here now, so their late commands must not count.
     pub ended: Vec<Incarnation>,
+    /// The ceilings of those brokers in the command that have one.
+    #[serde(skip)]
+    pub ceilings: BTreeMap<BrokerId, ShardCeiling>,
 }
 
 /// Items of one broker.
@@ -216,14 +224,23 @@ impl Item<'_> {
 impl<'a> Append<'a> {
     /// Encodes it for the log.
     pub fn encode(&self) -> Bytes {
-        encode(VERSION, self)
+        if self.head.ceilings.is_empty() {
+            encode(VERSION, self)
+        } else {
+            encode(WITH_CEILINGS, &(&self.head.ceilings, self))
+        }
     }
 
     /// The same bytes, from runs whose bodies are encoded items.
     pub fn join(head: &AppendHead, runs: &[&Run], terms: impl Fn(BrokerId) -> (QueueLimits, BrokerFill)) -> Bytes {
         let mut command = Vec::with_capacity(runs.iter().map(|run| run.body.len() + 64).sum::<usize>() + 64);
+        if head.ceilings.is_empty() {
+            command.push(VERSION);
+        } else {
+            command.extend_from_slice(&encode(WITH_CEILINGS, &head.ceilings));
+        }
         // Writing to a vector cannot fail.
-        command = postcard::to_extend(&(VERSION, head, runs.len()), command).unwrap_or_default();
+        command = postcard::to_extend(&(head, runs.len()), command).unwrap_or_default();
         for run in runs {
             command = postcard::to_extend(&(run.broker, terms(run.broker), run.count), command).unwrap_or_default();
             command.extend_from_slice(&run.body);
@@ -233,6 +250,15 @@ impl<'a> Append<'a> {
 
     /// Decodes a command of the log; `None` if it is of another kind.
     pub fn decode(bytes: &'a [u8]) -> Option<Result<Self, UnknownCommand>> {
-        (bytes.first() == Some(&VERSION)).then(|| decode(VERSION, bytes, "shard append"))
+        match *bytes.first()? {
+            VERSION => Some(decode(VERSION, bytes, "shard append")),
+            WITH_CEILINGS => {
+                Some(decode(WITH_CEILINGS, bytes, "shard append").map(|(ceilings, mut append): (_, Self)| {
+                    append.head.ceilings = ceilings;
+                    append
+                }))
+            }
+            _ => None,
+        }
     }
 }

@@ -31,7 +31,10 @@ impl ShardState {
                 continue;
             }
             let Some(message) = QueuedMessage::decode(body) else { continue };
-            let Some(next) = self.queue(to).filter(|queue| queue.has_room_for(&message)).map(Queue::next) else {
+            // As a dead letter, it would stay beyond the ceiling and no longer count in the reserve.
+            let is_excess = self.queue(from).and_then(Queue::excess).is_some_and(|it| it.positions.contains(*position));
+            let Some(next) = self.queue(to).filter(|queue| !is_excess && queue.has_room_for(&message)).map(Queue::next)
+            else {
                 is_full = true;
                 break;
             };

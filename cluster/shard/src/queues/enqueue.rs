@@ -7,6 +7,7 @@ use rookery_base::topics::name_hash;
 use rookery_storage::messages::Key;
 
 use super::append::{Addressed, Append, AppendRun, Item, Matching, Once, Publish, Receivers};
+use super::ceiling::ShardCeiling;
 use super::queue_limits::{Admission, Arrival, WhenFull};
 use super::queued::{Delivery, Queued, QueuedMessage, UNREAD};
 use crate::news::{Fate, Messages};
@@ -34,6 +35,8 @@ impl ShardState {
             let skipped = taken_before.min(run.items.len() as u64);
             taken_before -= skipped;
             self.change_limits(run.broker, run.limits);
+            let ceiling = if self.has_work_queues() { head.ceilings.get(&run.broker) } else { None };
+            let before = ceiling.map(|ceiling| (ceiling, self.queued_of(run.broker)));
             for item in &run.items[skipped as usize..] {
                 if out.is_full() {
                     break;
@@ -41,7 +44,7 @@ impl ShardState {
                 match item {
                     Item::Publish(publish) => {
                         self.find_receivers(run.broker, publish, &mut found);
-                        self.enqueue((run, head.at), publish, &found, out);
+                        self.enqueue((run, head.at), ceiling, publish, &found, out);
                     }
                     Item::Release(handshake) => self.queues.seen.release(run.broker, handshake),
                     &Item::RetainedQueued { client, epoch, filter } => {
@@ -49,6 +52,9 @@ impl ShardState {
                     }
                 }
                 next += 1;
+            }
+            if let Some((ceiling, before)) = before {
+                out.must_report_usage |= ceiling.must_report(before, self.queued_of(run.broker));
             }
         }
         self.queues.note_command();
@@ -125,21 +131,34 @@ impl ShardState {
     fn enqueue(
         &mut self,
         (run, at): (&AppendRun<'_>, UnixMillis),
+        ceiling: Option<&ShardCeiling>,
         publish: &Publish<'_>,
         to: &Found,
         out: &mut Queued,
     ) {
         let arrival = self.arrival(publish);
-        let admission = Admission { limits: run.limits, fill: run.fill, arrival, has_reserve: self.has_work_queues() };
+        let admission = Admission {
+            limits: run.limits,
+            fill: run.fill,
+            arrival,
+            has_reserve: self.has_work_queues(),
+            is_at_ceiling: false,
+        };
         let lifetime = run.limits.lifetime(publish.expiry);
         let message = QueuedMessage { queued_at: at, lifetime, topic: publish.topic, content: publish.content };
         let mut body = None;
-        let taken = to.iter().filter_map(|&(queue, delivery)| match self.push(queue, &message, admission) {
-            Ok(position) => Some((Key { queue, position }, delivery)),
-            Err(fate) => {
-                let messages = || Messages::Body(body.get_or_insert_with(|| message.encode()).clone());
-                self.queues.report(queue, fate, 1, messages);
-                None
+        let taken = to.iter().filter_map(|&(queue, delivery)| {
+            let pushed = match ceiling {
+                Some(ceiling) => self.push_within(ceiling, queue, &message, admission),
+                None => self.push(queue, &message, admission),
+            };
+            match pushed {
+                Ok(position) => Some((Key { queue, position }, delivery)),
+                Err(fate) => {
+                    let messages = || Messages::Body(body.get_or_insert_with(|| message.encode()).clone());
+                    self.queues.report(queue, fate, 1, messages);
+                    None
+                }
             }
         });
         out.add(&message, taken);
@@ -171,7 +190,8 @@ impl ShardState {
     ///
     /// # Errors
     /// Why the message is dropped.
-    fn push(&mut self, id: QueueId, message: &QueuedMessage<'_>, admission: Admission) -> Result<u64, Fate> {
+    #[inline]
+    pub(crate) fn push(&mut self, id: QueueId, message: &QueuedMessage<'_>, admission: Admission) -> Result<u64, Fate> {
         let (oldest, pushed) = self.queues.change(id, |queue| queue.push(message, admission)).ok_or(Fate::QueueFull)?;
         if pushed.is_ok() && oldest.is_empty() {
             return pushed;

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Queues;
 use super::attempts::Attempts;
+use super::ceiling::Excess;
 use super::partitions::PartitionOptions;
 use super::terms::BrokerTerms;
 use crate::{ClaimKey, ShardState};
@@ -29,6 +30,7 @@ pub(crate) struct QueueExtras {
     pub drops: Option<Drops>,
     /// The jobs that were delivered and not acknowledged, by position.
     pub attempts: BTreeMap<u64, Attempts>,
+    pub excess: Option<Excess>,
 }
 
 /// The messages that one queue has dropped at a limit.
@@ -59,8 +61,12 @@ pub(crate) struct Tables {
 }
 
 impl QueueExtras {
-    /// These messages have left the queue.
-    pub fn finish(&mut self, positions: &Positions) {
+    /// Messages with so many bytes have left the queue.
+    pub fn finish(&mut self, positions: &Positions, bytes: u64) {
+        if let Some(excess) = &mut self.excess {
+            excess.finish(positions, bytes);
+            self.excess.take_if(|excess| excess.positions.is_empty());
+        }
         self.stalled_for = self.stalled_for.saturating_sub(positions.count());
         for range in positions.ranges() {
             while let Some((&position, _)) = self.attempts.range(range.clone()).next() {

@@ -10,6 +10,7 @@ use rookery_storage::messages::Positions;
 use serde::{Deserialize, Serialize};
 
 use super::attempts::Attempts;
+use super::ceiling::Excess;
 use super::extras::{Drops, QueueExtras};
 use super::filters::Demand;
 use super::queue_limits::{Admission, Arrival, Bound, BrokerFill, QueueLimits, QueueSize, WhenFull};
@@ -193,6 +194,10 @@ impl Queue {
         result
     }
 
+    pub(crate) fn excess(&self) -> Option<&Excess> {
+        self.extras()?.excess.as_ref()
+    }
+
     /// The messages that it has dropped at a limit.
     pub fn drops(&self) -> Option<Drops> {
         self.extras()?.drops
@@ -286,7 +291,8 @@ impl Queue {
     /// Whether publishes for it must be refused, or links must wait for its client.
     pub(crate) fn is_full(&self, limits: QueueLimits, is_broker_full: bool) -> bool {
         let (own, _) = self.limits(limits, BrokerFill::Room);
-        let lacks_broker_room = is_broker_full && self.size.reaches(SERVED_RESERVE);
+        let lacks_broker_room =
+            is_broker_full && (self.size.reaches(SERVED_RESERVE) || self.excess().is_some_and(|it| it.is_exhausted));
         match self.demand_when_full(limits) {
             Demand::Refuse => self.size.reaches(self.room(own)) || lacks_broker_room,
             _ => self.is_read() && (self.size.reaches(own.most) || lacks_broker_room),
@@ -319,7 +325,7 @@ impl Queue {
             (Arrival::Assigned, _) => room = self.size + one,
             (Arrival::Published | Arrival::Moved, WhenFull::Refuse) => room = room + REFUSING_SLACK,
             (Arrival::Moved, _) if self.is_read() => room = room + REFUSING_SLACK,
-            _ if is_broker_full => return (displaced, Err(Fate::BrokerFull)),
+            _ if is_broker_full || admission.is_at_ceiling => return (displaced, Err(Fate::BrokerFull)),
             // A connection has asked for the waiting messages by their positions, so they must stay.
             (_, WhenFull::DropOldest) if !self.is_served() && !one.exceeds(room) => {
                 displaced = self.shrink_to(room - one);
@@ -370,7 +376,7 @@ impl Queue {
         }
         self.waiting = self.waiting.without(positions);
         if self.extras.is_some() {
-            self.change_extras(|extras| extras.finish(positions));
+            self.change_extras(|extras| extras.finish(positions, bytes));
         }
         self.size = QueueSize { messages: self.waiting.count(), bytes: self.size.bytes.saturating_sub(bytes) };
         if self.waiting.is_empty() {

@@ -46,6 +46,8 @@ pub(crate) struct Admission {
     pub arrival: Arrival,
     /// Whether queues with a connection have a reserve in an overfull broker.
     pub has_reserve: bool,
+    /// Whether the broker's [ceiling](super::ceiling) leaves no room for this queue.
+    pub is_at_ceiling: bool,
 }
 
 /// Which limits a queue has.

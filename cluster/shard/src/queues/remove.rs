@@ -77,30 +77,37 @@ impl ShardState {
         };
         let waiting = removal.positions.ranges().iter().flat_map(|range| queue.waiting().within(range.clone()));
         let positions: Positions = waiting.collect();
-        let is_session = matches!(removal.backlog, Backlog::Session(_));
         let removed = Removed { messages: positions.count(), reader: self.reader_of(&removal.backlog) };
         if positions.is_empty() {
             return Outcome::Removed(removed);
         }
+        let bytes = bytes_of(queue, &positions, &removal.sizes);
+        self.discard(id, &positions, bytes, Fate::Removed);
+        self.queues.note_command();
+        Outcome::Removed(removed)
+    }
+
+    /// Removes waiting messages, which have so many bytes, even if their delivery has begun.
+    pub(crate) fn discard(&mut self, id: QueueId, positions: &Positions, bytes: u64, fate: Fate) {
+        let Some(queue) = self.queue(id) else { return };
+        let owner = queue.owner.clone();
+        let is_session = self.sessions.get(&owner).is_some_and(|session| id == session.id.into());
         // Only the store knows which of the messages have QoS 2. The client may still hold their packet identifiers.
         let may_be_sent = queue.is_served() || positions.within(0..queue.state().maybe_sent).any(|it| !it.is_empty());
-        let bytes = bytes_of(queue, &positions, &removal.sizes);
         self.change_queue(id, |queue| {
-            queue.finish(&positions, bytes);
+            queue.finish(positions, bytes);
             if is_session && may_be_sent {
                 queue.lose_identifiers();
             }
         });
-        if let Some(shared) = self.queues.shared.get_mut(removal.backlog.key()).filter(|shared| shared.id == id) {
+        if let Some(shared) = self.queues.shared.get_mut(&owner).filter(|shared| shared.id == id) {
             shared.assigned.retain(|_, assignment| !positions.contains(assignment.position));
         }
         for range in positions.ranges() {
-            self.queues.report(id, Fate::Removed, range.end - range.start, || Messages::Stored(id, range.clone()));
+            self.queues.report(id, fate, range.end - range.start, || Messages::Stored(id, range.clone()));
         }
         self.queues.news.shortened.push(id);
         self.note_if_shared(id);
-        self.queues.note_command();
-        Outcome::Removed(removed)
     }
 }
 

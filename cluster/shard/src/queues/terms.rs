@@ -50,6 +50,7 @@ impl ShardState {
             self.shorten_sessions(broker, most);
         }
         if old.is_full && !terms.is_full {
+            self.forget_excess(broker);
             for id in self.full_queues_of(broker) {
                 self.admit_if_room(id);
             }

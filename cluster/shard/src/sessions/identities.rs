@@ -5,7 +5,7 @@ use rookery_base::level::Level;
 use rookery_base::quota::Holdings;
 
 use crate::worker_api::Owner;
-use crate::{ClaimKey, ShardLimits, ShardState};
+use crate::{ClaimKey, SessionUse, ShardLimits, ShardState};
 
 /// A session takes about as much memory as short filters that count so many bytes.
 const SESSION_AS_FILTER_BYTES: u64 = 96;
@@ -78,9 +78,20 @@ impl ShardState {
     }
 }
 
+impl SessionUse {
+    /// Orders identities by the memory of their sessions.
+    pub(crate) fn weight(self) -> u64 {
+        self.sessions * SESSION_AS_FILTER_BYTES + self.filter_bytes
+    }
+}
+
 impl Identities {
+    pub(crate) fn held_by(&self, owner: Owner) -> SessionUse {
+        SessionUse { sessions: self.sessions.amount(owner), filter_bytes: self.filter_bytes.amount(owner) }
+    }
+
     fn largest(&self) -> Option<Owner> {
-        let size = |it: &Owner| self.sessions.amount(*it) * SESSION_AS_FILTER_BYTES + self.filter_bytes.amount(*it);
+        let size = |it: &Owner| self.held_by(*it).weight();
         self.sessions.largest().into_iter().chain(self.filter_bytes.largest()).max_by_key(size)
     }
 

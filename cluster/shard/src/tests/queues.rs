@@ -1,5 +1,6 @@
 //! Queues of sessions.
 
+mod ceilings;
 mod costs;
 mod endings;
 mod filters;

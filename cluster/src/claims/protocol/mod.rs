@@ -6,6 +6,7 @@
 pub mod flush;
 pub mod leader;
 pub mod notices;
+pub mod permits;
 pub mod query;
 pub mod registry;
 mod sizes;

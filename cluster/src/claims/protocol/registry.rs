@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use rookery_base::clock::Moment;
 use rookery_base::consensus::ProposeError;
 use rookery_base::ids::{Epoch, Incarnation, Nonce, WorkerId};
-use rookery_shard::worker_api::{ClaimEvent, ClaimRefusal, ClaimRequest, Leave, SessionGrant};
+use rookery_shard::worker_api::{ClaimEvent, ClaimRefusal, ClaimRequest, Leave, Owner, SessionGrant};
 use rookery_shard::{ClaimKey, Claimant, Proposal, Refusal, Resumption};
 
 use self::actions::post_refusal;
@@ -92,6 +92,7 @@ struct Connection {
     key: ClaimKey,
     by: Claimant,
     worker: WorkerId,
+    owner: Option<Owner>,
     claim: Claim,
     /// Whether it has no will, events or owner, and its session ends with it. Only then may its claim rest.
     can_rest: bool,
@@ -145,6 +146,11 @@ impl Registry {
         })
     }
 
+    /// The identity of the connection `nonce`.
+    pub fn owner(&self, nonce: Nonce) -> Option<Owner> {
+        self.connections.get(&nonce)?.owner
+    }
+
     /// The session of the connection `nonce`, if it came with the grant.
     pub fn take_resumption(&mut self, nonce: Nonce) -> Option<Box<Resumption>> {
         self.connections.get_mut(&nonce)?.resumption.take()
@@ -177,10 +183,11 @@ impl Registry {
         }
         let rested = self.resting.take(&key, incarnation);
         let release = rested.and_then(|grant| self.release_rested(key.clone(), grant, Urgency::Now));
+        let owner = request.ownership.owner;
         let claim = Box::new(PendingClaim::new(now, request));
         self.pending.add(broker, nonce, claim.timer());
         let claim = Claim::Pending(claim);
-        self.connections.insert(nonce, Connection { key, by, worker, claim, can_rest, resumption: None }.into());
+        self.connections.insert(nonce, Connection { key, by, worker, owner, claim, can_rest, resumption: None }.into());
         let propose = self.propose_claim(by);
         self.with_timer(release.into_iter().chain(propose))
     }
@@ -190,8 +197,10 @@ impl Registry {
         let (broker, client) = (key.broker, key.client.clone());
         let claim = Claim::Granted(GrantedClaim { grant, contested: false, renewal: Renewal::Needed });
         self.reused_by.insert(grant.by.nonce, by.nonce);
-        self.connections
-            .insert(by.nonce, Connection { key, by, worker, claim, can_rest: true, resumption: None }.into());
+        self.connections.insert(
+            by.nonce,
+            Connection { key, by, worker, owner: None, claim, can_rest: true, resumption: None }.into(),
+        );
         let event = ClaimEvent::Granted { broker, client, nonce: by.nonce, epoch: grant.epoch, session: None };
         Action::PostNow(worker, event)
     }

@@ -12,9 +12,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use rookery_base::clock::Moment;
 use rookery_base::consensus::ProposeError;
-use rookery_base::ids::{BrokerId, Epoch, Incarnation, Sequence};
+use rookery_base::ids::{Epoch, Incarnation, Sequence};
 use rookery_base::limits::{CLAIM_RESEND, MAX_COMMAND_BYTES, MAX_ENTRY_COMMANDS, PROPOSE_TOGETHER_BYTES};
-use rookery_shard::{Bounded, Command, Outbox, Outcome, Proposal, Round, Sending, ShardLimits, Ticket};
+use rookery_shard::{Bounded, ClaimKey, Command, Outbox, Outcome, Proposal, Round, Sending, ShardLimits, Ticket};
 
 use super::flush::FLUSH_EVERY;
 use super::sizes::{PROPOSAL_OVERHEAD, bytes_of};
@@ -196,8 +196,8 @@ impl<W> Stream<W> {
         }
     }
 
-    /// The next step. `limits` gives what a broker may have in this shard.
-    pub fn next(&mut self, now: Moment, limits: impl Fn(BrokerId) -> Option<ShardLimits>) -> Next {
+    /// The next step. `limits` gives what a client's broker may have in this shard.
+    pub fn next(&mut self, now: Moment, limits: impl Fn(&ClaimKey) -> Option<ShardLimits>) -> Next {
         loop {
             self.phase = match self.phase {
                 Phase::Idle => match self.queued {
@@ -287,7 +287,7 @@ impl<W> Stream<W> {
     }
 
     /// The next batch. It fits into one entry of the shard's log.
-    fn batch(&mut self, limits: impl Fn(BrokerId) -> Option<ShardLimits>) -> Option<Batch> {
+    fn batch(&mut self, limits: impl Fn(&ClaimKey) -> Option<ShardLimits>) -> Option<Batch> {
         let mut batch = Batch { round: self.outbox.round(), numbers: Vec::new(), commands: Vec::new() };
         let mut bytes = 0;
         while batch.numbers.len() < MAX_ENTRY_COMMANDS && bytes <= PROPOSE_TOGETHER_BYTES {
@@ -308,14 +308,14 @@ impl<W> Stream<W> {
 }
 
 /// Adds the broker's limits to a command that begins a session, or adds subscriptions to one.
-fn bounded(command: Command, limits: impl Fn(BrokerId) -> Option<ShardLimits>) -> Command {
+fn bounded(command: Command, limits: impl Fn(&ClaimKey) -> Option<ShardLimits>) -> Command {
     let Command::Numbered(numbered) = command else { return command };
     let limits = match &numbered.what {
         Proposal::Claim { key, session_expiry: 1.., .. }
         | Proposal::WatchedClaim { key, session_expiry: 1.., .. }
         | Proposal::OwnedClaim { key, session_expiry: 1.., .. }
         | Proposal::Restrict { key, .. }
-        | Proposal::Subscribe { key, .. } => limits(key.broker),
+        | Proposal::Subscribe { key, .. } => limits(key),
         _ => None,
     };
     match limits {

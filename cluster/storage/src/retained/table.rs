@@ -127,12 +127,23 @@ pub struct Bounds {
     pub records: usize,
     /// Whether a part of the namespace's share of the node must stay free for other identities.
     pub leaves_reserve: bool,
+    /// Several identities may exceed `messages` together, but not this.
+    pub messages_ceiling: usize,
+    /// Several identities may exceed `bytes` together, but not this.
+    pub bytes_ceiling: usize,
 }
 
 impl Default for Bounds {
     fn default() -> Self {
         let (messages, bytes) = (limits::RETAINED_MESSAGES, limits::RETAINED_BYTES);
-        Self { messages, bytes, records: 2 * messages, leaves_reserve: false }
+        Self {
+            messages,
+            bytes,
+            records: 2 * messages,
+            leaves_reserve: false,
+            messages_ceiling: usize::MAX,
+            bytes_ceiling: usize::MAX,
+        }
     }
 }
 

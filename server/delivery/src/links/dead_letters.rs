@@ -52,7 +52,11 @@ impl DeadLetters<'_> {
     /// The client that stands for the session. `None` if the broker was deleted.
     pub fn admitted(&self) -> Option<Admitted> {
         let own = Settings { max_session_expiry: SESSION_EXPIRY, send_maximum: 1, ..Settings::default() };
-        let settings = Arc::new(self.dialer.settings(self.link, Side::Local)?.with_exemptions(&own));
+        // It connects only for a moment, and must not need a second place beside its link.
+        let settings = Arc::new(Settings {
+            connections: 0,
+            ..self.dialer.settings(self.link, Side::Local)?.with_exemptions(&own)
+        });
         let (client, filters) = (self.link.dead_letter_session(), [self.filter()]);
         let acl = Arc::new(Acl::new(&filters, &filters, &client).ok()?);
         Some(Admitted { acl, ..Admitted::new(self.link.broker, client, Principal::Link, settings) })

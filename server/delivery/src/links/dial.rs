@@ -90,7 +90,13 @@ impl Dialer {
 
     /// How many unfinished messages the link sends to `side` at most. A hook has room for fewer than the shards have.
     pub fn window(&self, link: &Link, side: Side) -> u16 {
-        self.settings(link, side).filter(|it| it.hook.is_some()).map_or(WINDOW, |it| it.receive_maximum)
+        let Some(settings) = self.settings(link, side) else { return WINDOW };
+        let window = if settings.hook.is_some() { settings.receive_maximum } else { WINDOW };
+        // The link's acknowledgements for the other direction wait behind the messages that a ceiling delays.
+        match u16::try_from(settings.ceilings.messages_per_second) {
+            Ok(rate @ 1..) => window.min(rate.max(WINDOW_311)),
+            _ => window,
+        }
     }
 
     /// How many messages wait for a session. `None` if a node does not answer.
@@ -150,8 +156,11 @@ impl Dialer {
             writes_link_notes: side == Side::Local,
             ..Settings::default()
         };
-        let settings =
-            Settings { max_subscriptions: MAX_SUBSCRIPTIONS, ..self.settings(link, side)?.with_exemptions(&own) };
+        let mut settings = self.settings(link, side)?.with_exemptions(&own);
+        settings.max_subscriptions = match settings.ceilings.subscriptions {
+            0 => MAX_SUBSCRIPTIONS,
+            most => MAX_SUBSCRIPTIONS.min(most as usize),
+        };
         let written = link.rules().filter_map(|rule| rule.destination_filter(side)).chain(link.state_topic(side));
         let written = written.chain((side == Side::Local).then(|| notes_of(link) + "+"));
         let rights = TopicRules {

@@ -30,7 +30,7 @@ pub use self::host_name::{NameOf, broker_of_name};
 use self::logins::Logins;
 use self::rules::{admit_certified, admit_key, admit_verified, certificate_decides};
 pub use self::rules::{ending_for, still_admits};
-pub use self::settings::{retained_bounds, settings_of};
+pub use self::settings::{ceilings_of, retained_bounds, settings_of};
 use self::users::Passwords;
 use crate::auth::{Denied, Sealer, Verified, Verifier, is_ingest_key};
 use crate::outbound::Outbound;

@@ -5,11 +5,15 @@ mod tests;
 
 use std::sync::Arc;
 
+use rookery_base::ids::BrokerId;
 use rookery_base::limits::USUAL_PACKET_BYTES;
-use rookery_broker::core::{HookTopics, QoS, Settings, UserNameRule, WillPolicy};
+use rookery_broker::core::{Ceilings, HookTopics, QoS, Settings, UserNameRule, WillPolicy};
 use rookery_broker::mqtt::session::hub;
 use rookery_metadata::{Broker, BrokerLimits, HookRules, State};
 use rookery_storage::retained::Bounds;
+
+/// Below these ceilings, a client's part of a shard's reserve is too small for the messages between two ordinary reports.
+const SMALL_QUEUES: [(&str, u64); 2] = [("queued_messages", 500_000), ("queued_bytes", 512 << 20)];
 
 /// The broker's limits and queues, and which messages go to its hook.
 pub fn settings_of(state: &State, broker: &Broker) -> Settings {
@@ -24,7 +28,24 @@ pub fn settings_of(state: &State, broker: &Broker) -> Settings {
         pushed: pushes.map(|it| it.filter.clone()).collect(),
         hook: hook_topics(state, broker),
         queues,
+        ceilings: ceilings_of(state, broker.id),
         ..settings(&broker.settings.limits)
+    }
+}
+
+/// The operator's ceilings on a broker.
+pub fn ceilings_of(state: &State, broker: BrokerId) -> Ceilings {
+    let lowest = |names: &[&str]| {
+        let most = names.iter().filter_map(|name| state.broker_ceiling(broker, name)).min();
+        most.map_or(0, |most| u32::try_from(most).unwrap_or(u32::MAX))
+    };
+    let is_small = |(name, small): (&str, u64)| state.broker_ceiling(broker, name).is_some_and(|most| most < small);
+    Ceilings {
+        connections: lowest(&["connections_per_node"]),
+        messages_per_second: lowest(&["packets_per_s", "publishes_per_s"]),
+        bytes_per_second: lowest(&["bytes_per_s"]),
+        subscriptions: lowest(&["subscriptions_per_client"]),
+        has_small_queues: SMALL_QUEUES.into_iter().any(is_small),
     }
 }
 

@@ -178,7 +178,12 @@ fn recheck(services: &NodeServices, broker: Option<BrokerId>) {
 }
 
 fn bound_retained(retained: &Store, view: &State, broker: &Broker) {
-    retained.bound(broker.id, retained_bounds(&broker.settings.limits));
+    let ceiling =
+        |name| view.broker_ceiling(broker.id, name).and_then(|most| most.try_into().ok()).unwrap_or(usize::MAX);
+    let mut bounds = retained_bounds(&broker.settings.limits);
+    bounds.messages_ceiling = ceiling("retained_messages");
+    bounds.bytes_ceiling = ceiling("retained_bytes");
+    retained.bound(broker.id, bounds);
     retained.assign(broker.id, view.namespace_holder(broker.id));
 }
 

@@ -45,6 +45,16 @@ impl FeedsHost for QueueHost {
         }
     }
 
+    fn ceiling(&self, broker: BrokerId) -> Option<QueueSize> {
+        let view = self.metadata.view();
+        match ["queued_messages", "queued_bytes"].map(|name| view.broker_ceiling(broker, name)) {
+            [None, None] => None,
+            [messages, bytes] => {
+                Some(QueueSize { messages: messages.unwrap_or(u64::MAX), bytes: bytes.unwrap_or(u64::MAX) })
+            }
+        }
+    }
+
     fn named_queues(&self) -> (LogIndex, Vec<Arc<Vec<NamedQueue>>>) {
         let view = self.metadata.view();
         (view.applied(), view.queues_by_broker().cloned().collect())

@@ -125,7 +125,7 @@ impl Registry {
     }
 
     /// Proposes the claim of `by`, if it is pending.
-    pub(super) fn propose_claim(&mut self, by: Claimant) -> Option<Action> {
+    pub fn propose_claim(&mut self, by: Claimant) -> Option<Action> {
         self.set_phase(by, Phase::Proposed(None));
         let key = self.connections.get(&by.nonce)?.key.clone();
         let proposal = self.pending_claim(by)?.proposal(key.clone(), by.nonce);

@@ -1,4 +1,4 @@
-use rookery_base::ids::{IncarnationNumber, NodeId, Nonce};
+use rookery_base::ids::{BrokerId, IncarnationNumber, NodeId, Nonce};
 use rookery_shard::{ClaimKey, Numbered};
 
 use super::*;

@@ -46,8 +46,8 @@ impl Table {
         let Identities { messages, bytes } = &topics.identities;
         let leaves_reserve = identity.is_some() && [messages.largest(), bytes.largest()].contains(&identity);
         Bounds {
-            messages: limit(messages, bounds.messages),
-            bytes: limit(bytes, bounds.bytes),
+            messages: limit(messages, bounds.messages).min(bounds.messages_ceiling),
+            bytes: limit(bytes, bounds.bytes).min(bounds.bytes_ceiling),
             leaves_reserve,
             ..bounds
         }

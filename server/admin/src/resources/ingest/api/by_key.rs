@@ -12,7 +12,7 @@ use axum::response::{IntoResponse as _, Response};
 use futures_util::StreamExt as _;
 use rookery_base::blocking::spawn_blocking;
 use rookery_base::clock::UnixMillis;
-use rookery_base::ids::BrokerId;
+use rookery_edge::admission::ceilings_of;
 use rookery_edge::auth::{IngestKey, Lifetime};
 use rookery_edge::local::MAX_DRAINED_BYTES;
 use rookery_ingest::compressed::gunzip;
@@ -70,7 +70,7 @@ where
 fn refuse(Refusal(status, error): Refusal, method: &'static str) -> Response {
     let mut response = (status, axum::Json(json!({ "error": error }))).into_response();
     let header = match status {
-        StatusCode::SERVICE_UNAVAILABLE => Some((RETRY_AFTER, "1")),
+        StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS => Some((RETRY_AFTER, "1")),
         StatusCode::UNAUTHORIZED => Some((WWW_AUTHENTICATE, "Bearer")),
         StatusCode::METHOD_NOT_ALLOWED => Some((ALLOW, method)),
         _ => None,
@@ -88,8 +88,8 @@ fn key(request: &Routed) -> Result<&str, Refusal> {
     shown.ok_or_else(|| Refusal(StatusCode::UNAUTHORIZED, "no key: send it as `X-API-Key: KEY`".to_owned()))
 }
 
-/// This node's log for what is sent with the request's key or access token, and the broker of that ingest.
-fn log_for(request: &Routed) -> Result<(Arc<Log>, BrokerId), Refusal> {
+/// This node's log for what is sent with the request's key or access token, and that key.
+fn log_for(request: &Routed) -> Result<(Arc<Log>, IngestKey), Refusal> {
     let (shown, service) = (key(request)?, &request.service);
     let unavailable = || ApiError::new(ApiErrorKind::Unavailable, "this node accepts nothing at the moment");
     let port = service.tools().cluster.ingests().filter(|port| port.serves()).ok_or_else(unavailable)?;
@@ -97,7 +97,7 @@ fn log_for(request: &Routed) -> Result<(Arc<Log>, BrokerId), Refusal> {
     if !key.scopes.has(KeyScope::Ingest) {
         return Err(lacks_scope(&key).into());
     }
-    Ok((port.log(key.ingest.id).ok_or_else(unavailable)?, key.ingest.broker))
+    Ok((port.log(key.ingest.id).ok_or_else(unavailable)?, key))
 }
 
 /// Writes the body to the log.
@@ -110,13 +110,27 @@ async fn take(request: Routed, body: Body) -> Result<Response, Refusal> {
     }
     let frame = received?;
     // The key may have been deleted while the body arrived (P2).
-    let (_, broker) = log_for(&request)?;
+    let (_, key) = log_for(&request)?;
+    check_ceilings(&request, &key, frame.body().len())?;
     let bytes = frame.body().len() as u64;
     let hangs = "the disk has not taken the request in time; it may still be stored";
     let committed = tokio::time::timeout(SYNC_DEADLINE, frame.commit()).await;
     committed.map_err(|_| Refusal(StatusCode::SERVICE_UNAVAILABLE, hangs.to_owned()))??;
-    request.service.tools().cluster.count_received(broker, bytes);
+    request.service.tools().cluster.count_received(key.ingest.broker, bytes);
     Ok(StatusCode::ACCEPTED.into_response())
+}
+
+/// A request counts as one message, and its key as one client.
+fn check_ceilings(request: &Routed, key: &IngestKey, bytes: usize) -> Result<(), Refusal> {
+    let state = request.service.view();
+    let broker = key.ingest.broker;
+    if let Some(most) = state.broker_ceiling(broker, "packet_bytes").filter(|most| bytes as u64 > *most) {
+        let why = format!("the body is larger than the ceiling packet_bytes={most}: send it in parts");
+        return Err(Refusal(StatusCode::PAYLOAD_TOO_LARGE, why));
+    }
+    let counted =
+        request.service.tools().messages.count_against_ceilings(broker, &key.id, ceilings_of(&state, broker), bytes);
+    counted.map_err(|why| Refusal(StatusCode::TOO_MANY_REQUESTS, format!("{}: send the request again later", why.what)))
 }
 
 async fn receive(routed: &Routed, chunks: &mut BodyDataStream) -> Result<Request, Refusal> {
