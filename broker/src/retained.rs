@@ -9,10 +9,11 @@ use std::fmt;
 use std::sync::Arc;
 use std::task::Poll;
 
+use parking_lot::Mutex;
 use rookery_base::clock::UnixMillis;
 use rookery_base::ids::BrokerId;
 use rookery_shard::worker_api::{Holder, Replicas};
-use rookery_storage::retained::store::{Durable, Store, Write};
+use rookery_storage::retained::store::{Durable, Store, Unstored, Write};
 use rookery_storage::retained::{Cursor, Page, Pages, Record, Source, Time};
 
 use super::Services;
@@ -24,12 +25,13 @@ use super::worker::{Shared, WorkerConfig};
 pub(super) struct Keeper {
     store: Store,
     services: Arc<dyn Services>,
+    unstored: Mutex<Unstored>,
 }
 
 impl Keeper {
     pub(super) fn of(config: &WorkerConfig) -> Option<Self> {
         let store = config.services.store()?;
-        Some(Self { store, services: config.services.clone() })
+        Some(Self { store, services: config.services.clone(), unstored: Mutex::default() })
     }
 }
 
@@ -50,9 +52,13 @@ impl Retaining for Keeper {
 
     fn admit(&self, broker: BrokerId, topic: &str, bytes: Option<&[u8]>) -> Result<(Time, UnixMillis), Unkept> {
         if let Some(bytes) = bytes {
-            self.store.room(broker, topic, bytes)?;
+            self.store.room(broker, topic, bytes, &self.unstored)?;
         }
         Ok((self.store.next_time(), self.store.cluster_time()))
+    }
+
+    fn flushed(&self) {
+        *self.unstored.lock() = Unstored::default();
     }
 
     fn record(&self, broker: BrokerId, topic: &str) -> Poll<Option<Record>> {

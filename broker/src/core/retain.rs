@@ -48,6 +48,8 @@ pub trait Retaining: Send + Sync + fmt::Debug {
     /// # Errors
     /// Why the message is not stored.
     fn admit(&self, broker: BrokerId, topic: &str, bytes: Option<&[u8]>) -> Result<(Time, UnixMillis), Unkept>;
+    /// The messages that were admitted so far are sent to the store now.
+    fn flushed(&self) {}
     /// The topic's record in the store: a message or a tombstone. Pending while it is fetched from disk.
     fn record(&self, broker: BrokerId, topic: &str) -> Poll<Option<Record>>;
 }
@@ -68,6 +70,8 @@ pub(super) struct Retention {
     /// Connections whose next page could not be read. They try again at the next tick.
     delayed: BTreeSet<ConnKey>,
     admission: PageAdmission,
+    /// Whether [`Retaining::admit`] was called since the last flush.
+    has_admitted: bool,
 }
 
 #[cfg(test)]
@@ -198,6 +202,7 @@ impl Core {
             // There is nothing to delete, and tombstones for ever new topics would use up the disk's reserve.
             return Ok(None);
         } else {
+            self.retention.has_admitted = true;
             retaining.admit(broker, message.topic, bytes)
         };
         let (time, now) = match admitted {
@@ -272,6 +277,11 @@ impl Core {
             return self.confirm_kept(now, out);
         }
         self.send_batches(now, store, out);
+        if std::mem::take(&mut self.retention.has_admitted)
+            && let Some(retaining) = &self.retention.by
+        {
+            retaining.flushed();
+        }
         self.confirm_kept(now, out);
         if self.routes.may_unpause(store) {
             self.unblock(store);

@@ -6,6 +6,7 @@ mod identities;
 mod read;
 mod shares;
 mod snapshot;
+pub(super) mod unstored;
 mod upkeep;
 
 use std::collections::BTreeMap;

@@ -48,6 +48,7 @@ pub use self::stats::StoreStats;
 use self::time::ClusterTime;
 pub use self::time::{Meeting, PeerTime};
 use self::writer::{FileState, Writer};
+pub use super::table::unstored::Unstored;
 use super::table::{CHANGES_AT_ONCE, Topics};
 use super::{Bounds, CopyEffect, Lag, Record, RetainedFull, Source, Table, Totals};
 use crate::log::LogOpenError;
@@ -229,16 +230,27 @@ impl Store {
     }
 
     /// Checks that the broker may store this message. Its first bytes are the encoded [`Publisher`](super::Publisher).
+    /// Under a ceiling, the caller's `unstored` messages count too, and this one is added to them.
     ///
     /// # Errors
     /// [`RetainedFull`].
-    pub fn room(&self, broker: BrokerId, topic: &str, message: &[u8]) -> Result<(), RetainedFull> {
+    pub fn room(
+        &self,
+        broker: BrokerId,
+        topic: &str,
+        message: &[u8],
+        unstored: &Mutex<Unstored>,
+    ) -> Result<(), RetainedFull> {
         let bounds = self.shared.bounds.read().get(&broker).copied().unwrap_or_default();
         let table = self.shared.table.read();
         let room = |bounds| table.room(broker, topic, message.len(), bounds);
         // Far from the limits, the publisher does not matter.
         room(Bounds { leaves_reserve: true, ..bounds })
-            .or_else(|RetainedFull| room(table.bounds_for(broker, message, bounds)))
+            .or_else(|RetainedFull| room(table.bounds_for(broker, message, bounds)))?;
+        if bounds.messages_ceiling.min(bounds.bytes_ceiling) < usize::MAX {
+            unstored.lock().add(&table, broker, topic, message.len(), bounds)?;
+        }
+        Ok(())
     }
 
     /// Stores records and calls `post`. No page can be read between the two. Calls `durable` when the records, or later

@@ -287,18 +287,18 @@ fn damage_is_passed_over_and_the_store_is_not_sound() {
 fn a_broker_has_its_own_bounds_but_no_more_than_any() {
     let store = open(&MemDisk::new(1));
     take(&store, write("a", 1, Some("one")));
-    assert_eq!(store.room(B, "b", &[0; 1]), Ok(()));
+    assert_eq!(store.room(B, "b", &[0; 1], &Default::default()), Ok(()));
     store.bound(B, Bounds::of(1, 0));
-    assert_eq!(store.room(B, "b", &[0; 1]), Err(RetainedFull));
-    assert_eq!(store.room(BrokerId(8), "b", &[0; 1]), Ok(()), "another broker has its own limit");
-    assert_eq!(store.room(B, "a", &[0; 100]), Ok(()), "it replaces the old message");
+    assert_eq!(store.room(B, "b", &[0; 1], &Default::default()), Err(RetainedFull));
+    assert_eq!(store.room(BrokerId(8), "b", &[0; 1], &Default::default()), Ok(()), "another broker has its own limit");
+    assert_eq!(store.room(B, "a", &[0; 100], &Default::default()), Ok(()), "it replaces the old message");
     store.bound(B, Bounds::of(0, 5));
-    assert_eq!(store.room(B, "b", &[0; 1]), Err(RetainedFull));
+    assert_eq!(store.room(B, "b", &[0; 1], &Default::default()), Err(RetainedFull));
     for (messages, bytes) in [(0, 0), (u32::MAX, u64::MAX)] {
         assert_eq!(Bounds::of(messages, bytes), Bounds::default());
     }
     store.remove(B);
-    assert_eq!(store.room(B, "b", &[0; 100]), Ok(()));
+    assert_eq!(store.room(B, "b", &[0; 100], &Default::default()), Ok(()));
 }
 
 #[test]
@@ -610,7 +610,7 @@ fn an_identity_at_the_limit_leaves_half_as_much_to_the_others_also_after_a_resta
             let mut message = bytes::BytesMut::new();
             Publisher::of(&write.topic).owned_by(owner.try_into().ok()).encode(&mut message);
             message.resize(196, 0);
-            let fits = store.room(B, &write.topic, &message).is_ok();
+            let fits = store.room(B, &write.topic, &message, &Default::default()).is_ok();
             if fits {
                 write.record.message = Some(message.freeze());
                 take(store, write);
@@ -653,4 +653,15 @@ fn records_for_which_nobody_waits_share_a_sync() {
     unawaited(201);
     store.close();
     assert_eq!(messages(&open(&disk)).len(), 102);
+}
+
+#[test]
+fn messages_on_their_way_to_the_store_count_against_a_ceiling() {
+    for bounds in
+        [Bounds { messages_ceiling: 2, ..Bounds::default() }, Bounds { bytes_ceiling: 20, ..Bounds::default() }]
+    {
+        let mut unstored = Unstored::default();
+        let fits = ["a", "a", "b", "c", "b"].map(|topic| unstored.add(&Table::default(), B, topic, 9, bounds).is_ok());
+        assert_eq!(fits, [true, true, true, false, true]);
+    }
 }
