@@ -83,6 +83,15 @@ const PURE: &[&str] = &[
     "server/hubs/src/properties",
     "server/hubs/src/session",
     "server/node/src/backups/schedule",
+    "server/sinks/src/kafka/pending",
+    "server/sinks/src/kafka/records",
+    "server/sinks/src/kafka/responses",
+    "server/sinks/src/kafka/scram",
+    "server/sinks/src/kafka/settings",
+    "server/sinks/src/postgres/failure",
+    "server/sinks/src/postgres/rows",
+    "server/sinks/src/postgres/table",
+    "server/sinks/src/postgres/url",
     "webpubsub/src",
 ];
 
