@@ -142,6 +142,30 @@ tests:
               summary: a cannot deliver the ingest stuck
               description: "`rookery ingest status` says why. When its log is full, its clients have to wait."
 
+  - name: one push subscription falls behind, and nobody gets a dead letter
+    interval: 1m
+    input_series:
+      - {series: 'rookery_push_lag_seconds{broker="b", subscription="stuck"}', values: 0+60x20}
+      - {series: 'rookery_push_lag_seconds{broker="b", subscription="busy"}', values: 2x20}
+      - {series: 'rookery_push_messages_total{instance="a", result="dead_letter"}', values: 0+1x20}
+      - {series: 'rookery_push_messages_total{instance="a", result="dead_letter_unheard"}', values: 0x10 1x10}
+    alert_rule_test:
+      - {alertname: RookeryPushNotDelivered, eval_time: 8m}
+      - alertname: RookeryPushNotDelivered
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, broker: b, subscription: stuck}
+            exp_annotations:
+              summary: The push subscription stuck of b is behind
+              description: "`rookery push describe` says why. When its queue is full, messages are dropped or refused."
+      - alertname: RookeryPushLosesDeadLetters
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, result: dead_letter_unheard}
+            exp_annotations:
+              summary: a has lost dead letters of a push subscription
+              description: Each dead-letter topic needs a subscriber, such as a queue, and the broker's hook must let it pass.
+
   - name: a certificate expires on one node
     interval: 30s
     input_series:

@@ -38,6 +38,21 @@ groups:
           summary: "{{ $labels.instance }} cannot deliver the ingest {{ $labels.ingest }}"
           description: "`rookery ingest status` says why. When its log is full, its clients have to wait."
 
+      - alert: RookeryPushNotDelivered
+        expr: rookery_push_lag_seconds > 300 or rookery_push_subscribed == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The push subscription {{ $labels.subscription }} of {{ $labels.broker }} is behind"
+          description: "`rookery push describe` says why. When its queue is full, messages are dropped or refused."
+
+      - alert: RookeryPushLosesDeadLetters
+        expr: increase(rookery_push_messages_total{result=~"dead_letter_unheard|dead_letter_refused"}[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has lost dead letters of a push subscription"
+          description: Each dead-letter topic needs a subscriber, such as a queue, and the broker's hook must let it pass.
+
       - alert: RookeryNoNodeServes
         # A node that does not answer has no metrics: it counts as one that does not serve.
         expr: sum by (job) (rookery_ready or 0 * up{job=~".*rookery.*"}) == 0

@@ -12,6 +12,8 @@
 
 use rookery_base::clock::UnixMillis;
 
+use crate::users::Users;
+
 /// Bytes before the payload.
 pub const HEADER_BYTES: usize = 17;
 /// The format of a request's body.
@@ -25,22 +27,29 @@ pub const MAX_BODY_BYTES: usize = 4 << 20;
 #[derive(Debug, Default)]
 pub struct Frames {
     bytes: Vec<u8>,
+    pub(crate) users: Users,
 }
 
 impl Frames {
     /// Adds the body of a request, of at most [`MAX_BODY_BYTES`].
     pub fn push_http(&mut self, body: &[u8]) {
-        self.push(HTTP, &[body]);
+        self.push("", HTTP, &[body]);
     }
 
     /// Adds an MQTT message. No topic in MQTT has more than 65,535 bytes.
     pub fn push_mqtt(&mut self, topic: &str, message: &[u8]) {
-        self.push(MQTT, &[&(topic.len() as u16).to_be_bytes(), topic.as_bytes(), message]);
+        self.push_mqtt_of("", topic, message);
     }
 
-    fn push(&mut self, format: u8, payload: &[&[u8]]) {
+    /// Adds an MQTT message that counts for `user` in the figures. The frame does not have the name.
+    pub fn push_mqtt_of(&mut self, user: &str, topic: &str, message: &[u8]) {
+        self.push(user, MQTT, &[&(topic.len() as u16).to_be_bytes(), topic.as_bytes(), message]);
+    }
+
+    fn push(&mut self, user: &str, format: u8, payload: &[&[u8]]) {
         let length = HEADER_BYTES + payload.iter().map(|part| part.len()).sum::<usize>();
         let crc = payload.iter().fold(0, |crc, part| crc32c::crc32c_append(crc, part));
+        self.users.add(user, 1, length as u64);
         self.bytes.reserve(length);
         self.bytes.extend_from_slice(&(length as u32).to_be_bytes());
         self.bytes.extend_from_slice(&crc.to_be_bytes());

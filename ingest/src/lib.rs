@@ -20,4 +20,5 @@ mod split;
 pub mod status;
 pub mod store;
 mod table;
+mod users;
 pub mod view;

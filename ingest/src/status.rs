@@ -4,6 +4,7 @@ pub use rookery_proto::ingest::{Progress, RebuildOrder};
 use serde_json::{Map, Value, json};
 
 use crate::file_sizes;
+use crate::users::Users;
 
 /// A number in [`Progress`].
 pub struct Figure {
@@ -50,8 +51,18 @@ pub fn status(name: &str, nodes: &[(String, Option<Progress>)]) -> Value {
     };
     let mut status = sums(&all);
     status.insert("name".into(), json!(name));
+    status.insert("users".into(), users(&all));
     status.insert("nodes".into(), nodes.iter().map(of_node).collect());
     status.into()
+}
+
+fn users(nodes: &[Option<&Progress>]) -> Value {
+    let mut users = Users::default();
+    for it in nodes.iter().flatten().flat_map(|progress| &progress.users) {
+        users.add(&it.user, it.frames, it.bytes);
+    }
+    let all = users.list().into_iter();
+    all.map(|it| json!({"user": it.user, "accepted_frames": it.frames, "accepted_bytes": it.bytes})).collect()
 }
 
 fn sums(nodes: &[Option<&Progress>]) -> Map<String, Value> {

@@ -79,7 +79,7 @@ enum Command {
     Hub(WithApi<hub::HubCommand>),
     /// Show who is connected, and disconnect clients.
     Client(WithApi<client::ClientCommand>),
-    /// Manage push subscriptions: webhooks that deliver messages to a URL.
+    /// Manage push subscriptions, which deliver messages to a webhook, an ingest, PostgreSQL or Kafka.
     Push(WithApi<push::PushCommand>),
     /// Manage queues, which store messages for consumers and for replay.
     Queue(WithApi<queue::QueueCommand>),
@@ -189,7 +189,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Command::Import(with) => import::run(&with.api, with.command),
         Command::Hub(with) => hub::run(&Api::find(&with.api)?, with.command),
         Command::Client(with) => client::run(&Api::find(&with.api)?, with.command),
-        Command::Push(with) => push::run(&Api::find(&with.api)?, with.command),
+        Command::Push(with) => push::run(&with.api, with.command),
         Command::Link(with) => link::run(&Api::find(&with.api)?, with.command),
         Command::Queue(with) => queue::run(&Api::find(&with.api)?, with.command),
         Command::Backlog(with) => backlog::run(&Api::find(&with.api)?, with.command),

@@ -261,7 +261,9 @@ impl Core {
             _ => None,
         };
         let mut client = Box::new(
-            Client::new(session, admitted, (nonce, epoch), tenant, durable).with_will(will_bytes, birth_topic),
+            Client::new(session, admitted, (nonce, epoch), tenant, durable)
+                .with_will(will_bytes, birth_topic)
+                .with_user_name(connect.user_name.as_deref()),
         );
         self.feeds.begin(&mut client, QueueState::default());
         self.tenants.count_session(tenant, client.kept_bytes());

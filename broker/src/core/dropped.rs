@@ -189,9 +189,9 @@ fn notice(broker: BrokerId, topic: String, missed: Missed<'_>, message: &Message
     if whole {
         properties = MessageProperties::from_forwardable(&message.properties.parts().concat()).ok()?;
         // The publisher must not be able to forge them.
-        properties
-            .user_properties
-            .retain(|(name, _)| ![SUBSCRIBER, PUBLISHER, OMITTED, stamp::NAME].contains(&name.as_str()));
+        properties.user_properties.retain(|(name, _)| {
+            ![SUBSCRIBER, PUBLISHER, OMITTED, stamp::NAME, stamp::LONG_NAME].contains(&name.as_str())
+        });
         payload = Bytes::copy_from_slice(message.payload);
     }
     let who = match missed {

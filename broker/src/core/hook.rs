@@ -65,6 +65,8 @@ pub struct ProgramPublish {
     pub broker: BrokerId,
     /// Who publishes it.
     pub client: ClientId,
+    /// The name that the publisher has authenticated with.
+    pub user: Option<ClientId>,
     /// The identity that has chosen the client ID.
     pub owner: Option<Owner>,
     /// The credential.

@@ -20,17 +20,20 @@ const CLOSED: Ending = Ending::with(ReasonCode::SERVER_BUSY, "the ingest accepts
 /// Messages for the log of an ingest, in their order of arrival.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct IngestBatch {
+    users: String,
     topics: String,
     payloads: Vec<u8>,
-    /// Where each message ends in the two.
-    ends: Vec<(usize, usize)>,
+    /// Where each message ends in the three.
+    ends: Vec<(usize, usize, usize)>,
 }
 
 impl IngestBatch {
-    /// The topic and the payload of each message.
-    pub fn messages(&self) -> impl Iterator<Item = (&str, &[u8])> {
-        let starts = [(0, 0)].into_iter().chain(self.ends.iter().copied());
-        starts.zip(&self.ends).map(|(from, to)| (&self.topics[from.0..to.0], &self.payloads[from.1..to.1]))
+    /// The publisher's user name, the topic and the payload of each message.
+    pub fn messages(&self) -> impl Iterator<Item = (&str, &str, &[u8])> {
+        let starts = [(0, 0, 0)].into_iter().chain(self.ends.iter().copied());
+        starts
+            .zip(&self.ends)
+            .map(|(from, to)| (&self.users[from.0..to.0], &self.topics[from.1..to.1], &self.payloads[from.2..to.2]))
     }
 }
 
@@ -91,12 +94,20 @@ impl Ingests {
     }
 
     /// Adds a message to the next batch. Returns how many acceptances its acknowledgement `ack` must wait for.
-    pub fn append(&mut self, ingest: IngestId, topic: &str, payload: &[u8], ack: Option<(ConnKey, u64)>) -> u16 {
+    pub fn append(
+        &mut self,
+        ingest: IngestId,
+        user: &str,
+        topic: &str,
+        payload: &[u8],
+        ack: Option<(ConnKey, u64)>,
+    ) -> u16 {
         let Queue { next, of_next, bytes, .. } = self.queues.entry(ingest).or_default();
+        next.users.push_str(user);
         next.topics.push_str(topic);
         next.payloads.extend_from_slice(payload);
-        next.ends.push((next.topics.len(), next.payloads.len()));
-        let size = MESSAGE_BYTES + topic.len() + payload.len();
+        next.ends.push((next.users.len(), next.topics.len(), next.payloads.len()));
+        let size = MESSAGE_BYTES + user.len() + topic.len() + payload.len();
         *bytes += size;
         of_next.bytes += size;
         of_next.acks.extend(ack);
@@ -128,8 +139,9 @@ impl Core {
 
     /// As [`Ingests::append`], for the PUBLISH that gets the client's next acknowledgement.
     pub(super) fn log_publish(&mut self, key: ConnKey, ingest: IngestId, topic: &str, publish: &PublishRef<'_>) -> u16 {
-        let ack = publish.packet_id.and(self.clients.served(key)).map(|it| (key, it.session().acks.next_number()));
-        self.ingests.append(ingest, topic, publish.payload, ack)
+        let client = self.clients.served(key);
+        let ack = publish.packet_id.and(client).map(|it| (key, it.session().acks.next_number()));
+        self.ingests.append(ingest, client.map_or("", |it| it.stamp().user), topic, publish.payload, ack)
     }
 
     pub(super) fn on_ingested(&mut self, ingest: IngestId, token: u64, logged: Logged, out: &mut Vec<Effect>) {

@@ -130,7 +130,7 @@ impl Core {
         if let Some(passed_on) = &passed_on {
             message.properties = Forwardable::stored(passed_on);
         }
-        let stamped = stamp::added(settings, client.id(), topic, message.properties);
+        let stamped = stamp::added(settings, || client.stamp(), topic, message.properties);
         if let Some(stamped) = &stamped {
             message.properties = Forwardable::stored(stamped);
         }

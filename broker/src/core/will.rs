@@ -21,6 +21,7 @@ use super::tenants::Receiver;
 use super::view::View;
 use super::{ConnKey, Core, DropReason, Effect, HookTopics};
 use crate::mqtt::session::hub::Forwarded;
+use crate::mqtt::session::stamp::Stamp;
 use crate::mqtt::session::{Message, WillKey};
 
 /// Wills that this worker is publishing, and the names of delivered wills.
@@ -127,8 +128,8 @@ impl Core {
     ) {
         let settings = view.settings(broker).unwrap_or_default();
         let (packet, owner) = owner::split_off(&will.message);
-        let stamped =
-            publish_in(&packet).and_then(|it| encoded(&it, it.topic, (&settings, &will.client), Forwarded::All));
+        let stamp = Stamp { client: &will.client, ..Stamp::default() };
+        let stamped = publish_in(&packet).and_then(|it| encoded(&it, it.topic, (&settings, stamp), Forwarded::All));
         let will = FiringWill { message: stamped.unwrap_or(packet), ..will.clone() };
         self.on_will(now, token, broker, (&will, owner), settings.hook.as_deref(), out);
     }

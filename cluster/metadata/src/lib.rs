@@ -111,7 +111,8 @@ pub use outcome::{Created, Outcome, Refused, RefusedKind};
 pub use placement::{MAX_SHARDS, slot_of};
 pub use provenance::{MAX_SESSIONS_OF_PERSON, Person, Provenance};
 pub use pushes::{
-    MAX_PUSHES, MAX_PUSHES_OF_ACCOUNT, MAX_PUSHES_OF_BROKER, PUSH_ATTEMPTS, Push, PushChange, PushPatch, PushTarget,
+    MAX_PUSH_LANES, MAX_PUSHES, MAX_PUSHES_OF_ACCOUNT, MAX_PUSHES_OF_BROKER, PUSH_ATTEMPTS, Push, PushChange,
+    PushDestination, PushKind, PushOptions, PushPatch, PushTarget,
 };
 pub use queues::{MAX_ACK_TIMEOUT_S, MAX_DELIVERIES, PARTITION_BYTES, QueueChange, QueuePatch};
 pub use recovery::RecoveryStep;

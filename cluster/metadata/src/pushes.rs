@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use rookery_base::clock::UnixMillis;
 use rookery_base::ids::{BrokerId, ClientId, PushId};
+use rookery_base::limits::WhenFull;
 use rookery_base::topics::{matches, validate_filter, validate_topic};
 use serde::{Deserialize, Serialize};
 
@@ -22,10 +23,15 @@ use super::state::State;
 pub const MAX_PUSHES_OF_BROKER: usize = 32;
 /// Most push subscriptions of one account.
 pub const MAX_PUSHES_OF_ACCOUNT: usize = 512;
-/// Most push subscriptions of the cluster. Each has one request at a time, so this also bounds a node's requests.
+/// Most push subscriptions of the cluster. It also bounds their lanes, and so the requests of a node.
 pub const MAX_PUSHES: usize = 2048;
 const SHARED: SharedLimit =
     SharedLimit { what: "push subscriptions", account: MAX_PUSHES_OF_ACCOUNT, cluster: MAX_PUSHES };
+const SHARED_LANES: SharedLimit = SharedLimit { what: "lanes of push subscriptions", ..SHARED };
+/// Maximum number of lanes of one push subscription.
+pub const MAX_PUSH_LANES: u32 = 16;
+/// Minimum of [`PushOptions::queue_bytes`].
+const MIN_QUEUE_BYTES: u64 = 1 << 20;
 /// How often a request may fail before its messages are dead letters. One failure says little: a server may close an
 /// idle connection just when a request is on its way.
 pub const PUSH_ATTEMPTS: RangeInclusive<u32> = 2..=1000;
@@ -54,7 +60,7 @@ pub struct Push {
 }
 
 /// Where the messages of a push subscription go.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PushTarget {
     /// The tenant's server.
     pub url: String,
@@ -62,8 +68,75 @@ pub struct PushTarget {
     pub dead_letter_topic: Option<String>,
     /// How often a request may fail before its messages go to that topic; within [`PUSH_ATTEMPTS`].
     pub attempts: u32,
-    /// Further headers in its requests.
+    /// Further headers in its requests. For PostgreSQL and Kafka: the password and the private key.
     pub headers: Option<SecretHeaders>,
+    pub destination: PushDestination,
+    pub options: PushOptions,
+}
+
+/// The kind of a push subscription's destination. It never changes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PushKind {
+    #[default]
+    Http,
+    Ingest,
+    Postgres,
+    Kafka,
+}
+
+/// The settings of a destination, besides its URL and its secrets. Those of other kinds are empty.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PushDestination {
+    pub kind: PushKind,
+    pub table: String,
+    /// The YAML definition of the view that fills the table.
+    pub view: String,
+    /// The Kafka topic.
+    pub topic: String,
+    pub sasl_mechanism: String,
+    pub user_name: String,
+    /// The CA of the server's certificate, as PEM.
+    pub ca: String,
+    /// The client certificate, as PEM.
+    pub certificate: String,
+}
+
+/// How the messages of a push subscription are queued and sent.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PushOptions {
+    /// See [`PushTarget::lanes`]. 0: the default of its destination.
+    pub lanes: u32,
+    /// See [`PushTarget::queue_bytes`]. 0: the default of its destination.
+    pub queue_bytes: u64,
+    /// Replaces the broker's policy for a full queue.
+    pub when_full: Option<WhenFull>,
+    /// See [`PushTarget::waits_in_outage`].
+    pub waits_in_outage: bool,
+}
+
+impl PushTarget {
+    /// The number of batches that may be in flight. All messages of one topic use the same lane.
+    pub fn lanes(&self) -> u32 {
+        match (self.options.lanes, self.destination.kind) {
+            (0, PushKind::Http | PushKind::Ingest) => 1,
+            (0, PushKind::Postgres | PushKind::Kafka) => 4,
+            (lanes, _) => lanes,
+        }
+    }
+
+    /// The size of its queue, for any number of messages. `None`: the broker's limits for one queue apply.
+    pub fn queue_bytes(&self, limits: &BrokerLimits) -> Option<u64> {
+        match (self.options.queue_bytes, self.destination.kind) {
+            (0, PushKind::Http) => None,
+            (0, _) => Some(limits.all_queues().bytes.div_ceil(2)),
+            (bytes, _) => Some(bytes),
+        }
+    }
+
+    /// Whether an unavailable destination never causes dead letters.
+    pub fn waits_in_outage(&self) -> bool {
+        self.options.waits_in_outage || self.destination.kind != PushKind::Http
+    }
 }
 
 /// What changes in a push subscription. `None` leaves a field as it is.
@@ -74,6 +147,12 @@ pub struct PushPatch {
     pub attempts: Option<u32>,
     pub paused: Option<bool>,
     pub headers: Option<Option<SecretHeaders>>,
+    /// Unless the destination is HTTP, this, `url` and `headers` change together. So a secret stays with its server.
+    pub destination: Option<PushDestination>,
+    pub lanes: Option<u32>,
+    pub queue_bytes: Option<u64>,
+    pub when_full: Option<Option<WhenFull>>,
+    pub waits_in_outage: Option<bool>,
 }
 
 /// A change of push subscriptions.
@@ -115,28 +194,54 @@ impl State {
         let found = self.pushes_of(broker).find(|push| push.name == *name);
         found.ok_or_else(|| Refused::not_found(format!("the broker has no push subscription {name}")))
     }
+
+    /// Checks a new push subscription.
+    ///
+    /// # Errors
+    /// Why it cannot be created.
+    pub fn check_new_push(&self, push: &Push) -> Result<(), Refused> {
+        let limits = &check_room(self, push)?.settings.limits;
+        let held = self.pushes().map(|other| (self.namespace_holder(other.broker), 1));
+        SHARED.check_share(self, (self.namespace_holder(push.broker), 1), self.pushes.len(), held)?;
+        check_filter("a push subscription", &push.filter, limits)?;
+        check_target(self, push, limits)?;
+        check_options(self, push, None, limits)
+    }
+
+    /// The push subscription after `patch`.
+    ///
+    /// # Errors
+    /// Why it cannot be changed in this way.
+    pub fn patched_push(&self, old: &Push, patch: PushPatch) -> Result<Push, Refused> {
+        let sets_destination = patch.url.is_some() || patch.headers.is_some() || patch.destination.is_some();
+        let kind = patch.destination.as_ref().map_or(PushKind::Http, |it| it.kind);
+        if sets_destination && kind != old.target.destination.kind {
+            return Err(Refused::invalid("url: the kind of destination cannot change".to_owned()));
+        }
+        let mut push = old.clone();
+        patch.apply_to(&mut push);
+        // It can be paused even if the broker's limits have been lowered since.
+        if push.target != old.target {
+            let limits = &brokers::existing(self, push.broker)?.settings.limits;
+            check_target(self, &push, limits)?;
+            check_options(self, &push, Some(&old.target), limits)?;
+        }
+        Ok(push)
+    }
 }
 
 pub(super) fn run(state: &mut State, cx: Cx, change: &PushChange) -> Answer {
     match change.clone() {
         PushChange::Create { id, broker, name, filter, target } => {
             let push = Push { id, broker, name, filter, target, paused: false, created_on: cx.at, modified_on: cx.at };
-            let limits = &check_room(state, &push)?.settings.limits;
-            let held = state.pushes().map(|other| (state.namespace_holder(other.broker), 1));
-            SHARED.check_share(state, (state.namespace_holder(broker), 1), state.pushes.len(), held)?;
-            check_filter("a push subscription", &push.filter, limits)?;
-            check_target(state, &push, limits)?;
+            state.check_new_push(&push)?;
             store(state, push);
             state.note(cx.index, Change::Broker { id: broker, restricts: false });
         }
         PushChange::Update { broker, name, patch } => {
             let old = state.find_push(broker, &name)?;
-            let mut push = Push { modified_on: time_of_change(state, cx, old.modified_on), ..Push::clone(old) };
-            patch.apply_to(&mut push);
-            // It can be paused even if the broker's limits have been lowered since.
-            if push.target != old.target {
-                check_target(state, &push, &brokers::existing(state, broker)?.settings.limits)?;
-            }
+            let push =
+                Push { modified_on: time_of_change(state, cx, old.modified_on), ..state.patched_push(old, patch)? };
             store(state, push);
         }
         PushChange::Delete { broker, name } => {
@@ -167,13 +272,21 @@ fn store(state: &mut State, push: Push) {
 }
 
 impl PushPatch {
-    fn apply_to(self, push: &mut Push) {
-        let PushTarget { url, dead_letter_topic, attempts, headers } = push.target.clone();
+    /// Changes `push` without any check.
+    pub fn apply_to(self, push: &mut Push) {
+        let PushTarget { url, dead_letter_topic, attempts, headers, destination, options } = push.target.clone();
         push.target = PushTarget {
             url: self.url.unwrap_or(url),
             dead_letter_topic: self.dead_letter_topic.unwrap_or(dead_letter_topic),
             attempts: self.attempts.unwrap_or(attempts),
             headers: self.headers.unwrap_or(headers),
+            destination: self.destination.unwrap_or(destination),
+            options: PushOptions {
+                lanes: self.lanes.unwrap_or(options.lanes),
+                queue_bytes: self.queue_bytes.unwrap_or(options.queue_bytes),
+                when_full: self.when_full.unwrap_or(options.when_full),
+                waits_in_outage: self.waits_in_outage.unwrap_or(options.waits_in_outage),
+            },
         };
         push.paused = self.paused.unwrap_or(push.paused);
     }
@@ -242,6 +355,27 @@ fn check_target(state: &State, push: &Push, limits: &BrokerLimits) -> Result<(),
         }
         Ok(()) => check_size("dead_letter_topic", topic, limits),
     }
+}
+
+fn check_options(state: &State, push: &Push, old: Option<&PushTarget>, limits: &BrokerLimits) -> Result<(), Refused> {
+    let PushOptions { lanes, queue_bytes, .. } = push.target.options;
+    let most = limits.all_queues().bytes;
+    let is_new_size = queue_bytes > 0 && old.is_none_or(|old| old.options.queue_bytes != queue_bytes);
+    if is_new_size && !(MIN_QUEUE_BYTES..=most).contains(&queue_bytes) {
+        return Err(Refused::invalid(format!(
+            "queue_bytes: it must be at least {MIN_QUEUE_BYTES}, and at most the broker's limit queued_bytes ({most})"
+        )));
+    }
+    if lanes > MAX_PUSH_LANES {
+        return Err(Refused::invalid(format!("lanes: it must be a number from 1 to {MAX_PUSH_LANES}")));
+    }
+    let more = push.target.lanes().saturating_sub(old.map_or(0, PushTarget::lanes)) as usize;
+    if more == 0 {
+        return Ok(());
+    }
+    let total = state.pushes().map(|other| other.target.lanes() as usize).sum();
+    let held = state.pushes().map(|other| (state.namespace_holder(other.broker), other.target.lanes() as usize));
+    SHARED_LANES.check_share(state, (state.namespace_holder(push.broker), more), total, held)
 }
 
 /// Whether a message with this topic reaches `push`, directly or as a dead letter of other subscriptions.

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     BackupEntry, Bounded, BrokerTerms, Cursor, FailedJobs, Import, NoteCommand, NoteOutcome, Numbered, PartitionTerms,
-    QueueLimits, Removal, Removed, Settlement, StoredMessage, Trim,
+    QueueLimits, Removal, Removed, SessionTerms, Settlement, StoredMessage, Trim,
 };
 use crate::worker_api::{Home, QueueState, SessionGrant, Subscription};
 
@@ -167,6 +167,8 @@ pub enum Command {
     Stalled(QueueId, u64),
     /// Removes messages for an administrator.
     Remove(Box<Removal>),
+    /// Gives the queue of a session its own limits.
+    SessionTerms(ClaimKey, SessionTerms),
 }
 
 /// What a command did.

@@ -56,7 +56,7 @@ pub use queues::queued::{Delivery, Queued, QueuedMessage, RETAIN_AS_PUBLISHED, U
 pub use queues::reading::{LEAST_READ, Reading};
 pub use queues::remove::{Backlog, Removal, Removed};
 pub use queues::shared::{ATTEMPTED_JOBS, Assignment, FailedJobs, Settlement, SharedQueue};
-pub use queues::terms::BrokerTerms;
+pub use queues::terms::{BrokerTerms, SessionTerms};
 pub use queues::trim::{Lifetime, Trim};
 pub use queues::{QueueSpan, QueueUsage};
 pub use sessions::bounds::{Bounded, ShardLimits, Tally};

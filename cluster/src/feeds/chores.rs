@@ -15,7 +15,7 @@ use rookery_base::clock::{Moment, UnixMillis};
 use rookery_base::consensus::BoxFuture;
 use rookery_base::ids::{BrokerId, GroupId, LogIndex, QueueId, SessionId, SessionName};
 use rookery_base::level::Level;
-use rookery_shard::{BrokerTerms, ClaimKey, Command, Lifetime, Reading, Trim};
+use rookery_shard::{BrokerTerms, ClaimKey, Command, Lifetime, Reading, SessionTerms, Trim};
 use rookery_storage::messages::{Amount, Key, MessageStore};
 use tokio::time::sleep;
 
@@ -44,6 +44,8 @@ struct Memory {
     agreed: named::Agreed,
     /// The index of the metadata and the full brokers when the shard last had the right terms for all brokers.
     terms_as_of: Option<(LogIndex, BTreeSet<BrokerId>)>,
+    /// See [`FeedsHost::session_terms`](super::FeedsHost::session_terms). Read again together with the brokers' terms.
+    session_terms: Vec<(ClaimKey, SessionTerms)>,
     /// The queues for which links wait.
     paced: BTreeMap<QueueId, Reading>,
 }
@@ -138,6 +140,7 @@ async fn lead(
     }
     if replica.read(|state| state.level()) >= Level::WORK_QUEUES {
         follow_terms(&config, shard, &replica, full, &mut memory).await;
+        follow_session_terms(&config, shard, &replica, &memory).await;
         find_stalled(&config, shard, &replica, &mut memory).await;
     }
     replica.read(|state| replica.source.find_removed(state));
@@ -166,6 +169,7 @@ async fn follow_terms(
     if memory.terms_as_of.as_ref() == Some(&as_of) {
         return;
     }
+    memory.session_terms = config.host.session_terms();
     let known = replica.read(|state| Vec::from_iter(state.brokers_with_queues().map(|it| (it, state.terms(it)))));
     let mut commands = Vec::new();
     for (broker, known) in known {
@@ -183,6 +187,18 @@ async fn follow_terms(
         }
     }
     memory.terms_as_of = Some(as_of);
+}
+
+/// Runs in each round, because a session begins after its push subscription is in the metadata, and again after a purge.
+async fn follow_session_terms(config: &FeedsConfig, shard: GroupId, replica: &Replica, memory: &Memory) {
+    let commands = replica.read(|state| {
+        let all = memory.session_terms.iter();
+        let changed = all.filter(|(key, terms)| state.session_terms(key).is_some_and(|known| known != *terms));
+        Vec::from_iter(changed.map(|(key, terms)| Command::SessionTerms(key.clone(), *terms)))
+    });
+    for some in commands.chunks(64) {
+        join_all(some.iter().map(|command| config.propose(shard, command))).await;
+    }
 }
 
 /// Lets links go on whose messages wait for a client that has stopped reading.

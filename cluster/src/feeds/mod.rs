@@ -45,7 +45,7 @@ use rookery_shard::worker_api::{
     ClusterEvent, Consumer, ConsumerOrder, FeedEvent, FeedOrder, FeedPort, Owner, QueueReport, Reader, Run, Sharding,
     SharedWorkerPort,
 };
-use rookery_shard::{Command, QueueSize, SessionCount};
+use rookery_shard::{ClaimKey, Command, QueueSize, SessionCount, SessionTerms};
 use rookery_storage::retained::Lag;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
@@ -75,6 +75,8 @@ pub trait FeedsHost: Send + Sync + 'static {
     fn ceiling(&self, broker: BrokerId) -> Option<QueueSize>;
     /// The named queues of all brokers, and the index of the metadata that has them.
     fn named_queues(&self) -> (LogIndex, Vec<Arc<Vec<NamedQueue>>>);
+    /// The sessions of all push subscriptions, with the limits of their queues.
+    fn session_terms(&self) -> Vec<(ClaimKey, SessionTerms)>;
     /// See [`Sharding::time`].
     fn time(&self) -> Option<UnixMillis>;
     /// The time for a message that is queued now. Until the cluster time is agreed, it is rather too late than too early.

@@ -158,15 +158,36 @@ impl Log {
         self.enter(frames, true, done);
     }
 
-    fn enter(&self, frames: Frames, is_patient: bool, done: Box<dyn FnOnce(bool) + Send>) {
+    /// Appends frames for a caller that keeps them until they are on the disk, and can try again.
+    ///
+    /// # Errors
+    /// Why not all of them are in the log.
+    pub async fn write(&self, frames: Frames) -> Result<(), String> {
+        let why = if self.shared.is_emptying() {
+            "this node is drained or is being removed"
+        } else if self.is_full() {
+            "the log of the ingest is full"
+        } else {
+            let (tell, told) = oneshot::channel();
+            self.enter(frames, false, Box::new(move |is_written| _ = tell.send(is_written)));
+            if told.await == Ok(true) {
+                return Ok(());
+            }
+            "the log of the ingest is closed"
+        };
+        Err(self.state.lock().write_error.clone().unwrap_or_else(|| why.to_owned()))
+    }
+
+    fn enter(&self, mut frames: Frames, is_patient: bool, done: Box<dyn FnOnce(bool) + Send>) {
         let mut state = self.state.lock();
         if state.is_closed || self.shared.is_emptying() {
             drop(state);
             return done(false);
         }
+        let users = std::mem::take(&mut frames.users);
         // The clock is read under the lock, so that the times in a segment are in order.
         let frames = frames.at(self.shared.parts.clock.wall()).into();
-        state.waiting.push_back(Entry { frames, is_patient, done });
+        state.waiting.push_back(Entry { frames, users, is_patient, done });
         self.to_write.notify_one();
     }
 
@@ -319,6 +340,7 @@ impl Log {
         if let Some(Err(error)) = tried.filter(|_| progress.error.is_empty()) {
             progress.error = error;
         }
+        progress.users = state.users.list();
         progress.has_older_views = state.sealed.front().is_some_and(|oldest| oldest.plan.views != record.views);
         file_sizes::keep_only(&mut progress, &record.views);
         progress

@@ -10,6 +10,7 @@ use rookery_metadata::Ingest;
 use rookery_proto::ingest::Progress;
 
 use super::files::{SegmentId, Stage};
+use crate::users::Users;
 
 /// A log with this many sealed segments is full, however small they are.
 pub const MAX_SEALED: usize = 100_000;
@@ -18,6 +19,8 @@ pub const MAX_SEALED: usize = 100_000;
 pub struct Entry {
     /// Those that are not written yet.
     pub frames: Bytes,
+    /// Counted once all frames are written.
+    pub users: Users,
     /// Whether they wait while the disk fails. The sender of a request is told at once instead.
     pub is_patient: bool,
     /// Called with whether all of them are on the disk.
@@ -60,6 +63,7 @@ pub struct State {
     pub plans: BTreeMap<UnixMillis, Arc<Ingest>>,
     /// The counters, `backlog_bytes` and `copied_bytes`.
     pub counted: Progress,
+    pub users: Users,
     /// The writer pauses after a failure.
     pub is_failing: bool,
     pub write_error: Option<String>,

@@ -155,6 +155,7 @@ impl Writer<'_> {
                 return self.entries.push_front(entry);
             }
             bytes -= entry.frames.len();
+            self.log.state.lock().users.merge(&entry.users);
             (entry.done)(true);
         }
     }

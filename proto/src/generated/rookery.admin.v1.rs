@@ -1945,7 +1945,7 @@ pub struct PushSubscription {
     /// Messages that are not delivered yet.
     #[prost(uint64, tag = "8")]
     pub backlog: u64,
-    /// How long ago the node took the oldest of them from the session's queue, milliseconds.
+    /// The age of the oldest of them, milliseconds.
     #[prost(uint64, tag = "9")]
     pub lag_ms: u64,
     /// Requests that have failed since the URL last took messages.
@@ -1968,6 +1968,34 @@ pub struct PushSubscription {
     /// The names of its own headers.
     #[prost(string, repeated, tag = "17")]
     pub headers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// `http`, `ingest`, `postgresql` or `kafka`. It never changes.
+    #[prost(string, tag = "18")]
+    pub destination: ::prost::alloc::string::String,
+    #[prost(bool, tag = "19")]
+    pub has_password: bool,
+    /// These are as in CreatePushSubscriptionRequest.
+    #[prost(string, tag = "20")]
+    pub table: ::prost::alloc::string::String,
+    #[prost(string, tag = "21")]
+    pub view: ::prost::alloc::string::String,
+    #[prost(string, tag = "22")]
+    pub topic: ::prost::alloc::string::String,
+    #[prost(string, tag = "23")]
+    pub sasl_mechanism: ::prost::alloc::string::String,
+    #[prost(string, tag = "24")]
+    pub user_name: ::prost::alloc::string::String,
+    #[prost(string, tag = "25")]
+    pub ca: ::prost::alloc::string::String,
+    #[prost(string, tag = "26")]
+    pub certificate: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "27")]
+    pub lanes: u32,
+    #[prost(uint64, tag = "28")]
+    pub queue_bytes: u64,
+    #[prost(string, tag = "29")]
+    pub when_full: ::prost::alloc::string::String,
+    #[prost(string, tag = "30")]
+    pub on_outage: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreatePushSubscriptionRequest {
@@ -1982,12 +2010,13 @@ pub struct CreatePushSubscriptionRequest {
     pub name: ::prost::alloc::string::String,
     #[prost(string, tag = "4")]
     pub filter: ::prost::alloc::string::String,
+    /// `<https://...`,> `postgres://USER@HOST/DATABASE`, `kafka://HOST,HOST` (`kafkas://` for TLS) or `ingest:NAME`.
     #[prost(string, tag = "5")]
     pub url: ::prost::alloc::string::String,
     /// Empty: none.
     #[prost(string, tag = "6")]
     pub dead_letter_topic: ::prost::alloc::string::String,
-    /// From 2 to 1000; absent: 10.
+    /// Only for HTTP. From 2 to 1000; absent: 10.
     #[prost(uint32, optional, tag = "7")]
     pub attempts: ::core::option::Option<u32>,
     #[prost(string, tag = "15")]
@@ -1996,6 +2025,48 @@ pub struct CreatePushSubscriptionRequest {
     /// the earlier ones; `none` removes those.
     #[prost(string, repeated, tag = "16")]
     pub headers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// PostgreSQL: `TABLE` or `SCHEMA.TABLE`.
+    #[prost(string, tag = "20")]
+    pub table: ::prost::alloc::string::String,
+    /// PostgreSQL: the YAML definition of a view, whose columns the table gets.
+    #[prost(string, tag = "21")]
+    pub view: ::prost::alloc::string::String,
+    /// Kafka: the topic.
+    #[prost(string, tag = "22")]
+    pub topic: ::prost::alloc::string::String,
+    /// Kafka: `PLAIN`, `SCRAM-SHA-256` or `SCRAM-SHA-512`.
+    #[prost(string, tag = "23")]
+    pub sasl_mechanism: ::prost::alloc::string::String,
+    /// Kafka: the SASL user.
+    #[prost(string, tag = "24")]
+    pub user_name: ::prost::alloc::string::String,
+    /// PostgreSQL and Kafka: the CA of the server's certificate, as PEM. Empty: the CAs that the nodes trust.
+    #[prost(string, tag = "25")]
+    pub ca: ::prost::alloc::string::String,
+    /// PostgreSQL and Kafka: a client certificate, as PEM.
+    #[prost(string, tag = "26")]
+    pub certificate: ::prost::alloc::string::String,
+    /// Batches in flight at one time, from 1 to 16. Default: 4 for PostgreSQL and Kafka, otherwise 1.
+    #[prost(uint32, tag = "27")]
+    pub lanes: u32,
+    /// The size of its queue. 0: the broker's limits for a queue if it is HTTP, otherwise half of `queued_bytes`.
+    #[prost(uint64, tag = "28")]
+    pub queue_bytes: u64,
+    /// `broker` (the default), `drop_newest` or `refuse`.
+    #[prost(string, tag = "29")]
+    pub when_full: ::prost::alloc::string::String,
+    /// `wait`, or `dead_letter`, which is only for HTTP and is its default.
+    #[prost(string, tag = "30")]
+    pub on_outage: ::prost::alloc::string::String,
+    /// PostgreSQL and Kafka. It is stored encrypted.
+    #[prost(string, tag = "31")]
+    pub password: ::prost::alloc::string::String,
+    /// The private key of `certificate`, as PEM. It is stored encrypted.
+    #[prost(string, tag = "32")]
+    pub key: ::prost::alloc::string::String,
+    /// Whether the destination is tried first. FAILED_PRECONDITION if that fails. Absent: true, except for HTTP.
+    #[prost(bool, optional, tag = "33")]
+    pub check: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListPushSubscriptionsRequest {
@@ -2058,6 +2129,35 @@ pub struct UpdatePushSubscriptionRequest {
     /// the earlier ones; `none` removes those.
     #[prost(string, repeated, tag = "16")]
     pub headers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// These are as in CreatePushSubscriptionRequest. An empty text or 0 restores the default.
+    #[prost(string, optional, tag = "20")]
+    pub table: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "21")]
+    pub view: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "22")]
+    pub topic: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "23")]
+    pub sasl_mechanism: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "24")]
+    pub user_name: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "25")]
+    pub ca: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "26")]
+    pub certificate: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(uint32, optional, tag = "27")]
+    pub lanes: ::core::option::Option<u32>,
+    #[prost(uint64, optional, tag = "28")]
+    pub queue_bytes: ::core::option::Option<u64>,
+    #[prost(string, optional, tag = "29")]
+    pub when_full: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "30")]
+    pub on_outage: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "31")]
+    pub password: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "32")]
+    pub key: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(bool, optional, tag = "33")]
+    pub check: ::core::option::Option<bool>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeletePushSubscriptionResponse {}
@@ -11180,7 +11280,7 @@ pub mod push_subscriptions_client {
                 .insert(GrpcMethod::new("rookery.admin.v1.PushSubscriptions", "Update"));
             self.inner.unary(req, path, codec).await
         }
-        /// After the reply, no request begins. Messages wait, within the broker's limits for a queue.
+        /// After the reply, no request begins. Messages wait, within the limit of its queue.
         pub async fn pause(
             &mut self,
             request: impl tonic::IntoRequest<super::PushSubscriptionRequest>,
@@ -11301,7 +11401,7 @@ pub mod push_subscriptions_server {
             tonic::Response<super::PushSubscription>,
             tonic::Status,
         >;
-        /// After the reply, no request begins. Messages wait, within the broker's limits for a queue.
+        /// After the reply, no request begins. Messages wait, within the limit of its queue.
         async fn pause(
             &self,
             request: tonic::Request<super::PushSubscriptionRequest>,

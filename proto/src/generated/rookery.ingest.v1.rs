@@ -322,6 +322,19 @@ pub struct Progress {
     /// Why the last delivery or write failed; empty once it has succeeded.
     #[prost(string, tag = "15")]
     pub error: ::prost::alloc::string::String,
+    /// The accepted frames by user name, sorted.
+    #[prost(message, repeated, tag = "20")]
+    pub users: ::prost::alloc::vec::Vec<UserFrames>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UserFrames {
+    /// Empty: the senders without a user name. `(other)`: the users beyond the first 100.
+    #[prost(string, tag = "1")]
+    pub user: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub frames: u64,
+    #[prost(uint64, tag = "3")]
+    pub bytes: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ProgressRequest {

@@ -3,14 +3,21 @@
 use bytes::Bytes;
 use rookery_base::topics::matches;
 use rookery_broker::mqtt::codec::{MessageProperties, Publish, QoS};
-use rookery_broker::mqtt::session::internal::{STAMP, SUBSCRIPTION};
-use rookery_metadata::Push;
+use rookery_broker::mqtt::session::internal::{LONG_STAMP, STAMP, SUBSCRIPTION};
+use rookery_broker::mqtt::session::stamp::Stamp;
+use rookery_metadata::{MAX_CLIENT_ID_BYTES, Push, PushKind};
+
+use crate::push::message::MessageId;
 
 /// The user properties of a dead letter. This one has the topic of its message.
 const TOPIC: &str = "rookery-topic";
 const ERROR: &str = "rookery-error";
 /// The size of a payload that did not fit, in bytes.
 const OMITTED: &str = "rookery-omitted-bytes";
+/// The ID of a push subscription's message.
+pub(crate) const ID: &str = "rookery-id";
+/// The client ID of that message's publisher.
+pub(crate) const CLIENT: &str = "rookery-client";
 /// Names the broker from which a link has got the message. Missing if the link could not read the message.
 pub(crate) const FROM: &str = "rookery-from";
 /// Says that a link has got the message with RETAIN.
@@ -18,7 +25,7 @@ pub(crate) const RETAIN: &str = "rookery-retain";
 
 /// Removes what only Rookery may set. The message may be a dead letter itself, and a publisher must not forge these.
 fn remove_labels(properties: &mut MessageProperties) {
-    let labels = [TOPIC, ERROR, OMITTED, FROM, RETAIN, SUBSCRIPTION, STAMP];
+    let labels = [TOPIC, ERROR, OMITTED, ID, CLIENT, FROM, RETAIN, SUBSCRIPTION, STAMP, LONG_STAMP];
     properties.user_properties.retain(|(name, _)| !labels.contains(&name.as_str()));
 }
 
@@ -62,7 +69,13 @@ pub fn open_for_push(push: &Push, letter: Publish) -> Result<Publish, String> {
     if push.target.dead_letter_topic.as_ref() != Some(&letter.topic) {
         return Err(format!("its topic is not the dead-letter topic of push subscription {}", push.name));
     }
-    let message = open(letter)?;
+    let client = label(&letter, CLIENT).filter(|it| it.len() <= usize::from(MAX_CLIENT_ID_BYTES)).unwrap_or_default();
+    let message_id = label(&letter, ID).and_then(MessageId::parse).map(|id| id.0);
+    let stamp = Stamp { client, message_id, ..Stamp::default() }.long_value();
+    let mut message = open(letter)?;
+    if push.target.destination.kind != PushKind::Http {
+        message.properties.user_properties.insert(0, (LONG_STAMP.to_owned(), stamp));
+    }
     if !matches(&push.filter, &message.topic) {
         return Err(format!("its {TOPIC} does not match the filter of push subscription {}", push.name));
     }

@@ -46,7 +46,7 @@ impl Features {
     /// Why a feature cannot start, for the operator.
     pub fn start(&self, tasks: &mut JoinSet<()>, local: impl Fn() -> Local) -> Result<(), String> {
         self.links.start(tasks, local());
-        self.push.start(tasks, local())
+        self.push.start(tasks, local(), self.ingest.clone())
     }
 
     /// Starts ingests and hubs, which belong to one incarnation in the cluster. They end with `tasks`.

@@ -4,7 +4,7 @@ pub mod datagen;
 mod keys;
 mod rebuild;
 mod settings;
-mod views;
+pub(crate) mod views;
 
 use std::path::PathBuf;
 
@@ -182,6 +182,10 @@ fn show_status(output: Output, ingest: Ingest) {
     if let (Output::Table, Some(nodes)) = (output, status["nodes"].as_array()) {
         output::print("");
         output::list(output, NODES, nodes);
+        if let Some(users) = status["users"].as_array().filter(|users| users.iter().any(|it| it["user"] != "")) {
+            output::print("");
+            output::list(output, &["user", "accepted_frames", "accepted_bytes"], users);
+        }
         rebuild::show_last(nodes);
         warn(status["warnings"].as_array().into_iter().flatten().filter_map(|it| it.as_str()));
     }

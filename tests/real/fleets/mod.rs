@@ -4,6 +4,7 @@ mod ceilings;
 mod certificates;
 mod mosquitto;
 mod passwords;
+mod pushes;
 mod seeded;
 mod servers;
 mod shares;

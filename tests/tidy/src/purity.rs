@@ -78,6 +78,8 @@ const PURE: &[&str] = &[
     "server/delivery/src/links/trial",
     "server/delivery/src/push/backlog",
     "server/delivery/src/push/encode",
+    "server/delivery/src/push/lanes",
+    "server/delivery/src/push/message",
     "server/edge/src/local/placement",
     "server/hubs/src/fields",
     "server/hubs/src/properties",

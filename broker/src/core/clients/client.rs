@@ -8,6 +8,7 @@ use rookery_base::clock::Moment;
 use rookery_base::ids::{BrokerId, ClientId, Epoch, Nonce, SessionId, SessionName};
 use rookery_base::limits::PUBLISH_TIMEOUT;
 use rookery_base::small_map::SmallMap;
+use rookery_base::text::prefix;
 use rookery_shard::worker_api::Retained;
 
 use super::answers::{Answer, Counting, Persisting};
@@ -19,6 +20,7 @@ use crate::core::tenants::{Matches, of_session, of_will};
 use crate::core::view::{Admitted, Principal};
 use crate::core::will::birth::BirthTopic;
 use crate::mqtt::codec::QoS;
+use crate::mqtt::session::stamp::Stamp;
 use crate::mqtt::session::{Owed, Session, Settings};
 use crate::rare::Rare;
 
@@ -36,6 +38,9 @@ pub enum Forwarded<'a> {
 pub(super) const PENDING_ANSWERS: usize = 8;
 /// A client remembers only matches with at most this many receivers: each client may keep a different one in memory.
 const RECENT_RECEIVERS: usize = 16;
+
+/// So many bytes are kept of the user name of an ingest's client.
+const INGEST_USER_BYTES: usize = 64;
 
 /// A session that may outlive its connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,6 +88,8 @@ pub struct Client {
     pub(super) meter: Meter,
     /// Whether its next publish waits for room in the log of its ingest.
     pub(super) awaits_log: bool,
+    /// The user name in its CONNECT, if it has the key of an ingest.
+    ingest_user: Option<Box<str>>,
     /// The size of the will that its shard has.
     will_bytes: u16,
     birth_topic: Option<BirthTopic>,
@@ -129,6 +136,7 @@ impl Client {
             wills_before: None,
             meter: Meter::default(),
             awaits_log: false,
+            ingest_user: None,
             will_bytes: 0,
             birth_topic: None,
             first_requests: FirstRequests::default(),
@@ -139,6 +147,25 @@ impl Client {
     /// The same client, with a will of so many bytes.
     pub fn with_will(self, bytes: usize, birth_topic: Option<BirthTopic>) -> Self {
         Self { will_bytes: u16::try_from(bytes).unwrap_or(u16::MAX), birth_topic, ..self }
+    }
+
+    /// The same client, with the user name of its CONNECT. Only the metrics of an ingest need that unverified name.
+    pub fn with_user_name(mut self, name: Option<&str>) -> Self {
+        if self.admitted.ingest().is_some() {
+            self.ingest_user = name.map(|name| prefix(name, INGEST_USER_BYTES).into());
+        }
+        self
+    }
+
+    /// What push subscriptions and ingests learn about the publisher of its messages.
+    pub fn stamp(&self) -> Stamp<'_> {
+        let user = self.ingest_user.as_deref().or(self.admitted.user().map(|name| &**name));
+        Stamp {
+            client: &self.admitted.client,
+            user: user.unwrap_or_default(),
+            ingest: self.admitted.ingest(),
+            message_id: None,
+        }
     }
 
     /// Whether it can publish birth messages.

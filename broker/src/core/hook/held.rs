@@ -49,8 +49,8 @@ pub struct Held {
     pub since: Moment,
     /// See [`Core::time_on_arrival`](crate::core::Core).
     pub time: Option<Time>,
-    /// The ingest whose log gets it.
-    pub ingest: Option<IngestId>,
+    /// The ingest whose log gets it, and the user name of its publisher.
+    pub ingest: Option<(IngestId, Box<str>)>,
     /// See [`Message::will_qos`](crate::mqtt::session::Message::will_qos).
     pub will_qos: QoS,
 }

@@ -9,6 +9,7 @@ use crate::core::publish::{encoded, publish_in};
 use crate::core::{Core, Effect, View};
 use crate::mqtt::codec::{QoS, ReasonCode};
 use crate::mqtt::session::hub::Forwarded;
+use crate::mqtt::session::stamp::Stamp;
 use crate::mqtt::session::{Ending, allow};
 
 impl Core {
@@ -60,7 +61,9 @@ impl Core {
         allow::topic_of_broker(message.topic, &settings)?;
         // Only the caller knows the publisher, and has removed the properties that are reserved for hubs.
         let forwarded = if settings.forward_user_properties { Forwarded::All } else { Forwarded::Nothing };
-        let packet = encoded(&message, message.topic, (&settings, &publish.client), forwarded).ok_or(INVALID)?;
+        let stamp =
+            Stamp { client: &publish.client, user: publish.user.as_deref().unwrap_or_default(), ..Stamp::default() };
+        let packet = encoded(&message, message.topic, (&settings, stamp), forwarded).ok_or(INVALID)?;
         if !self.held.has_room(broker, packet.len()) || self.has_memory_limit(broker) {
             return Err(FULL);
         }

@@ -100,9 +100,9 @@ impl Core {
         };
         let published = self.commit(now, &origin, &plan, &mut message)?;
         let (reason, waiting) = (published.reason, published.waiting);
-        let logs = match (held.ingest, held.author) {
-            (Some(ingest), Author::Client { conn, ack }) => {
-                self.ingests.append(ingest, publish.topic, publish.payload, ack.map(|ack| (conn, ack)))
+        let logs = match (&held.ingest, held.author) {
+            (Some((ingest, user)), Author::Client { conn, ack }) => {
+                self.ingests.append(*ingest, user, publish.topic, publish.payload, ack.map(|ack| (conn, ack)))
             }
             _ => 0,
         };

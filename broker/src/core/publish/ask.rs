@@ -12,13 +12,14 @@ use crate::core::read::{Fault, Taken};
 use crate::core::routes::Blocked;
 use crate::mqtt::codec::{Forwardable, PayloadFormat, PublishRef, QoS, ReasonCode};
 use crate::mqtt::session::hub::Forwarded;
+use crate::mqtt::session::stamp::Stamp;
 use crate::mqtt::session::{Message, Settings, stamp};
 
 /// The message as an MQTT 5 PUBLISH with its full topic, without what the broker does not pass on.
 pub(in crate::core) fn encoded(
     publish: &PublishRef<'_>,
     topic: &str,
-    (settings, client): (&Settings, &str),
+    (settings, stamp): (&Settings, Stamp<'_>),
     forwarded: Forwarded,
 ) -> Option<Bytes> {
     let stripped = forwarded.of(&publish.properties);
@@ -26,7 +27,7 @@ pub(in crate::core) fn encoded(
     if let Some(stripped) = &stripped {
         message.properties = Forwardable::stored(stripped);
     }
-    let stamped = stamp::added(settings, client, topic, message.properties);
+    let stamped = stamp::added(settings, || stamp, topic, message.properties);
     if let Some(stamped) = &stamped {
         message.properties = Forwardable::stored(stamped);
     }
@@ -47,10 +48,10 @@ impl Core {
         let Some(client) = self.clients.active(key) else { return Ok(Taken::Yes) };
         let (tenant, settings) = (client.tenant(), client.settings().clone());
         let (broker, id, jti) = (client.broker(), client.id().clone(), client.admitted().jti.clone());
-        let ingest = client.admitted().ingest();
+        let ingest = client.admitted().ingest().map(|ingest| (ingest, client.stamp().user.into()));
         let owner = client.admitted().ownership.owner;
         let will_qos = client.will_qos_for(topic, publish.qos);
-        let Some(packet) = encoded(publish, topic, (&settings, &id), super::forwarded(client)) else {
+        let Some(packet) = encoded(publish, topic, (&settings, client.stamp()), super::forwarded(client)) else {
             self.stats.impossible("a publish that cannot be encoded");
             return Ok(Taken::Yes);
         };

@@ -422,7 +422,14 @@ fn a_programs_messages_wait_for_their_turn_like_those_of_a_client() {
     let publish = Publish { topic: "r".into(), qos: QoS::AtLeastOnce, packet_id: Some(id(1)), ..Publish::default() };
     let mut packet = BytesMut::new();
     encode(&Packet::Publish(Box::new(publish)), Version::V5, &mut packet).expect("encodes");
-    let publish = ProgramPublish { broker: B, client: "http".into(), jti: None, owner: None, packet: packet.freeze() };
+    let publish = ProgramPublish {
+        broker: B,
+        client: "http".into(),
+        user: None,
+        jti: None,
+        owner: None,
+        packet: packet.freeze(),
+    };
     w.step(Input::Publish { ticket: 1, publish });
     assert_eq!(batches(&w.flush()), []);
     w.step(Input::Accepted { from: PEER, through: 4 });

@@ -144,7 +144,7 @@ fn program(topic: &str, qos: QoS) -> ProgramPublish {
     let publish = Publish { topic: topic.into(), qos, packet_id, payload: "http".into(), ..Publish::default() };
     let mut packet = BytesMut::new();
     encode(&Packet::Publish(Box::new(publish)), Version::V5, &mut packet).expect("encodes");
-    ProgramPublish { broker: B, client: "api".into(), owner: None, jti: None, packet: packet.freeze() }
+    ProgramPublish { broker: B, client: "api".into(), user: None, owner: None, jti: None, packet: packet.freeze() }
 }
 
 #[test]

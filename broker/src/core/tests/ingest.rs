@@ -20,7 +20,7 @@ fn device(w: &mut World, settings: Settings) -> ConnKey {
 fn batch(w: &mut World) -> (u64, Vec<String>) {
     let effects = w.flush();
     let [Effect::Ingest { ingest: INGEST, token, batch }] = &effects[..] else { panic!("{effects:?}") };
-    (*token, batch.messages().map(|(topic, payload)| format!("{topic} {}", payload.escape_ascii())).collect())
+    (*token, batch.messages().map(|(_, topic, payload)| format!("{topic} {}", payload.escape_ascii())).collect())
 }
 
 fn logged(w: &mut World, token: u64, logged: Logged) {

@@ -230,6 +230,7 @@ fn a_push_subscription_keeps_its_dead_letters_while_their_consumer_has_a_full_qu
         let publish = ProgramPublish {
             broker: B,
             client: client.clone(),
+            user: None,
             owner: None,
             jti: None,
             packet: packet.clone().freeze(),

@@ -46,7 +46,7 @@ pub struct Reading {
 }
 
 /// The properties of `message`, and further user properties.
-pub(super) fn with_properties(message: &Message<'_>, further: &[(&str, u64)]) -> Vec<u8> {
+pub(super) fn with_properties(message: &Message<'_>, further: &[(&str, impl ToString)]) -> Vec<u8> {
     const USER_PROPERTY: u8 = 0x26;
     let mut properties = Vec::with_capacity(message.properties.len() + 48 * further.len());
     message.properties.copy_to(&mut properties);
@@ -99,6 +99,7 @@ impl Session {
         for (position, (tag, body)) in (stretch.first..).zip(&stretch.messages) {
             let (delivery, queued) = (Delivery::of_tag(*tag), QueuedMessage::decode(body));
             let (bytes, cost) = (queued.as_ref().map_or(0, |it| it.bytes()) as u32, Stretch::cost_of(body) as u32);
+            let queued_at = queued.as_ref().map_or(0, |it| it.queued_at.0);
             let mut arrived =
                 Arrived { position, bytes, cost, kept: None, is_allowed: false, is_expired: false, is_traced };
             match queued.and_then(|it| Dequeued::of(&it.at_most(age), time)).zip(QoS::from_u8(delivery.qos)) {
@@ -106,7 +107,11 @@ impl Session {
                 Some((it, _))
                     if delivery.is_stored_copy && feed.copies.is_outdated(it.message.topic, it.marks.time) => {}
                 Some((Dequeued { message, marks, is_expired }, qos)) => {
-                    let named = feed.names_positions.then(|| with_properties(&message, &[(POSITION, position)]));
+                    let named = if self.gets_stamps {
+                        Some(with_properties(&message, &[(POSITION, format_args!("{position}.{queued_at}"))]))
+                    } else {
+                        feed.names_positions.then(|| with_properties(&message, &[(POSITION, position)]))
+                    };
                     let mut message = message;
                     message.properties = named.as_deref().map_or(message.properties, Forwardable::stored);
                     message.dedup_key = DedupKey::of_value(marks.traced.unwrap_or(0));

@@ -3,8 +3,8 @@
 //!
 //! | property | set by | seen by | a client's copy |
 //! | --- | --- | --- | --- |
-//! | [`STAMP`] | the publisher's worker, as the first property | push subscriptions | is behind the real one |
-//! | [`POSITION`] | the subscriber's worker, as the last property | streams, hubs, replays | is before the real one |
+//! | [`STAMP`], [`LONG_STAMP`] | the publisher's worker, as the first property | push subscriptions | is behind the real one |
+//! | [`POSITION`] | the subscriber's worker, as the last property | streams, hubs, replays, push subscriptions | is before the real one |
 //! | [`CLAIM`] | the worker, in CONNACK | a hub's task | is never read |
 //! | [`LINK`] | any client, in CONNECT | its worker | affects only that client |
 //! | [`VIA`], [`VIA_OF`] | links | everybody, since they must pass other brokers | does not fit its message |
@@ -18,7 +18,9 @@ use crate::mqtt::codec::{Forwardable, Publish};
 
 /// Has the client ID of a message's publisher. See [`stamp`](super::stamp).
 pub const STAMP: &str = "rookery-stamp";
-/// Has a message's position in its queue.
+/// Replaces [`STAMP`] if more than the client ID is needed.
+pub const LONG_STAMP: &str = "rookery-ident";
+/// Has a message's position in its queue. For a push subscription, a dot and the time when it was queued follow.
 pub const POSITION: &str = "rookery-position";
 /// In the CONNACK for a hub's task, if its session has a queue in its shard: the session's ID, a dot, and the epoch of the
 /// claim.

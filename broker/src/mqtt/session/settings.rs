@@ -87,6 +87,8 @@ pub struct Settings {
     pub writes_link_notes: bool,
     /// The filters of the broker's push subscriptions.
     pub pushed: Vec<String>,
+    /// Whether the destination of a push subscription is an ingest.
+    pub pushes_to_ingest: bool,
     /// Whether the broker is a hub.
     pub is_hub: bool,
     /// The operator's ceilings.
@@ -221,6 +223,7 @@ impl Default for Settings {
             ceilings: Ceilings::default(),
             writes_link_notes: false,
             pushed: Vec::new(),
+            pushes_to_ingest: false,
             is_hub: false,
         }
     }

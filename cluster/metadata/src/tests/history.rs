@@ -209,7 +209,7 @@ fn rules() -> Vec<Body> {
 }
 
 fn pushes() -> Vec<Body> {
-    let target = PushTarget { url: "u".into(), dead_letter_topic: Some("dead".into()), attempts: 3, headers: None };
+    let target = PushTarget { url: "u".into(), dead_letter_topic: Some("dead".into()), attempts: 3, ..<_>::default() };
     let create = |id, text| PushChange::Create {
         id: PushId(id),
         broker: BROKER,
@@ -218,7 +218,7 @@ fn pushes() -> Vec<Body> {
         target: target.clone(),
     };
     let (url, dead_letter_topic) = (Some("v".into()), Some(Some("d".into())));
-    let patch = PushPatch { url, dead_letter_topic, attempts: Some(4), paused: Some(true), headers: None };
+    let patch = PushPatch { url, dead_letter_topic, attempts: Some(4), paused: Some(true), ..<_>::default() };
     let commands = [
         create(1, "p"),
         create(2, "q"),

@@ -12,7 +12,7 @@ fn upgraded() -> Log {
 }
 
 fn target(dead: Option<&str>) -> PushTarget {
-    PushTarget { url: "u".into(), dead_letter_topic: dead.map(str::to_owned), attempts: 2, headers: None }
+    PushTarget { url: "u".into(), dead_letter_topic: dead.map(str::to_owned), attempts: 2, ..<_>::default() }
 }
 
 /// The subscription `p{id}`.

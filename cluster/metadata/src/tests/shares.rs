@@ -70,7 +70,7 @@ fn a_namespace_cannot_use_up_the_api_tokens() {
 fn a_namespace_cannot_use_up_the_push_subscriptions() {
     let push = |broker, n| {
         let target =
-            PushTarget { url: "https://example.com".into(), dead_letter_topic: None, attempts: 2, headers: None };
+            PushTarget { url: "https://example.com".into(), dead_letter_topic: None, attempts: 2, ..<_>::default() };
         let (id, broker, name, filter) = (PushId(n), BrokerId(broker), name(&format!("p{n}")), "a".into());
         CommandBody::Push(PushChange::Create { id, broker, name, filter, target })
     };
@@ -80,6 +80,19 @@ fn a_namespace_cannot_use_up_the_push_subscriptions() {
         assert_eq!(fill(&mut log, |n| push(NEIGHBOUR, n)), left);
         assert_eq!(restored(&log).pushes().count() as u128, 256 + left);
     }
+}
+
+#[test]
+fn each_lane_counts_as_a_push_subscription() {
+    let push = |broker, n| {
+        let options = PushOptions { lanes: MAX_PUSH_LANES, ..<_>::default() };
+        let target = PushTarget { url: "u".into(), attempts: 2, options, ..<_>::default() };
+        let (id, broker, name, filter) = (PushId(n), BrokerId(broker), name(&format!("p{n}")), "a".into());
+        CommandBody::Push(PushChange::Create { id, broker, name, filter, target })
+    };
+    let mut log = two_namespaces(Level::TENANT_SHARES);
+    assert_eq!(fill(&mut log, |n| push(1, n)), 16);
+    assert_eq!(fill(&mut log, |n| push(NEIGHBOUR, n)), 8);
 }
 
 #[test]

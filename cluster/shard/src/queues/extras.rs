@@ -23,6 +23,8 @@ const QUIET_MILLIS: u64 = 3_600_000;
 pub(crate) struct QueueExtras {
     /// Replaces the broker's policy.
     pub when_full: Option<WhenFull>,
+    /// Replaces the broker's limits for one queue: so many bytes, in any number of messages.
+    pub most_bytes: Option<u64>,
     /// Whether it takes no publishes, because its partition is only for replays.
     pub is_closed: bool,
     /// Above 0 if its connected consumers have stalled: the messages that they must take until links wait for them again.

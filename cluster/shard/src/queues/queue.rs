@@ -277,6 +277,9 @@ impl Queue {
         if let Some(when_full) = self.extras().and_then(|extras| extras.when_full) {
             limits.when_full = when_full;
         }
+        if let Some(bytes) = self.extras().and_then(|extras| extras.most_bytes) {
+            limits.most = QueueSize { messages: u64::MAX, bytes };
+        }
         self.bound.apply(self.size, limits, fill)
     }
 

@@ -1,4 +1,4 @@
-//! `Terms`: the limits of a broker that also apply to what already waits.
+//! `Terms`: the limits of a broker that also apply to what already waits, and the limits of single sessions.
 
 use std::num::NonZeroU32;
 
@@ -6,7 +6,7 @@ use rookery_base::ids::{BrokerId, QueueId, is_link_client_id, is_push_client_id}
 use serde::{Deserialize, Serialize};
 
 use crate::notes::NoteId;
-use crate::{ClaimKey, Outcome, Queue, ShardState};
+use crate::{ClaimKey, Outcome, Queue, ShardState, WhenFull};
 
 /// What the shard's leader has last told it about a broker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,6 +17,15 @@ pub struct BrokerTerms {
     pub session_expiry: Option<u32>,
     /// Whether its queues in all shards together have reached their limit.
     pub is_full: bool,
+}
+
+/// The limits of one session's queue. `None`: that of its broker applies.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SessionTerms {
+    /// Its size, for any number of messages.
+    pub bytes: Option<u64>,
+    /// What happens when it is full.
+    pub when_full: Option<WhenFull>,
 }
 
 fn is_lower<T: Ord>(new: Option<T>, old: Option<T>) -> bool {
@@ -54,6 +63,32 @@ impl ShardState {
             for id in self.full_queues_of(broker) {
                 self.admit_if_room(id);
             }
+        }
+        self.queues.note_command();
+        Outcome::Done
+    }
+
+    /// The terms of a session. `None` if it is not in this shard.
+    pub fn session_terms(&self, key: &ClaimKey) -> Option<SessionTerms> {
+        let extras = self.queue(self.sessions.get(key)?.id.into())?.extras();
+        Some(extras.map(|it| SessionTerms { bytes: it.most_bytes, when_full: it.when_full }).unwrap_or_default())
+    }
+
+    pub(crate) fn set_session_terms(&mut self, key: &ClaimKey, terms: SessionTerms) -> Outcome {
+        if !self.has_work_queues() {
+            return Outcome::Done;
+        }
+        let Some(id) = self.sessions.get(key).map(|session| QueueId::from(session.id)) else { return Outcome::Done };
+        let reached = self.announced(id).map(|(_, limits)| limits);
+        self.stop_refusing(id);
+        self.queues.change(id, |queue| {
+            queue.change_extras(|extras| {
+                extras.most_bytes = terms.bytes;
+                extras.when_full = terms.when_full;
+            });
+        });
+        if let Some(limits) = reached {
+            self.announce_if_full(id, limits, false);
         }
         self.queues.note_command();
         Outcome::Done

@@ -53,6 +53,10 @@ pub trait ClusterView: Send + Sync + 'static {
     fn ingests(&self) -> Option<&dyn IngestPort> {
         None
     }
+    /// Tries the destination of a push subscription from this node, within a time limit.
+    fn try_push<'a>(&'a self, _push: &'a rookery_metadata::Push) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(async { Err("this node runs no push subscriptions".to_owned()) })
+    }
     /// A part of a backup, or why it cannot be made.
     fn backup(&self, _asked: BackupAsked) -> BoxFuture<'_, Result<BackupPart, BackupFailure>> {
         Box::pin(async { Err(BackupFailure::Unavailable("this node makes no backups".to_owned())) })

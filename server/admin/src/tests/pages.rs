@@ -18,7 +18,7 @@ async fn filled() -> World {
         World::token_of(&world.metadata, Scope::All).await;
         let (url, filter) = ("https://push.example".into(), "t".into());
         let (target, named) =
-            (PushTarget { url, dead_letter_topic: None, attempts: 2, headers: None }, Name::parse(name).unwrap());
+            (PushTarget { url, dead_letter_topic: None, attempts: 2, ..<_>::default() }, Name::parse(name).unwrap());
         for command in [
             CommandBody::CreateAccount { id: AccountId(n), name: name.into(), max_namespaces: 1 },
             CommandBody::Push(PushChange::Create { id: PushId(n), broker: id, name: named, filter, target }),

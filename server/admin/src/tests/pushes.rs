@@ -166,3 +166,49 @@ async fn over_rest() {
     assert_eq!(world.done(ask(Method::DELETE, &path("/orders"), Value::Null)).await, Value::Null);
     assert_eq!(world.rest(get(&path("/orders"))).await.0, 404);
 }
+
+#[tokio::test]
+async fn a_destination_takes_only_its_own_settings() {
+    let world = World::with_nodes(&["1"]).await;
+    for (mut body, why) in [
+        (json!({"url": "mysql://db.example"}), "it must begin with"),
+        (json!({"url": URL, "table": "t"}), "table: the destination http has no such setting"),
+        (json!({"url": URL, "queue_bytes": 1_u64 << 50}), "at most the broker's limit queued_bytes"),
+        (json!({"url": "ingest:a", "attempts": 3}), "attempts: the destination ingest has no such setting"),
+        (json!({"url": "postgres://u@db.example"}), "needs the name of a table"),
+        (json!({"url": "postgres://u@db.example", "table": "t", "ca": "x"}), "ca: "),
+        (json!({"url": "kafka://u:s3cret@k.example", "topic": "t"}), "without a user"),
+        (json!({"url": "kafka://k.example", "topic": "t", "user_name": "u"}), "SASL needs all of"),
+        (json!({"url": "kafka://k.example", "topic": "t", "ca": "x"}), "certificates need TLS"),
+        (json!({"url": "kafkas://k.example,10.0.0.1", "topic": "t"}), "10.0.0.1 has a private address"),
+        (json!({"url": "kafkas://k.example", "topic": "t"}), "the check of the destination failed"),
+    ] {
+        body["name"] = json!("p");
+        body["filter"] = json!("a");
+        let said = format!("{:?}", world.rest(ask(Method::POST, "/demo/brokers/hello/push", body)).await);
+        assert!(said.contains(why) && !said.contains("s3cret"), "{why}: {said}");
+    }
+    assert_eq!(world.done(get("/demo/brokers/hello/push")).await, json!([]));
+}
+
+#[tokio::test]
+async fn a_password_is_never_shown_and_stays_with_its_server() {
+    let world = World::with_nodes(&["1"]).await;
+    let new =
+        json!({"name": "p", "filter": "a", "url": "postgres://u:s3cret@db.example/a", "table": "t", "check": false});
+    let made = world.done(ask(Method::POST, "/demo/brokers/hello/push", new)).await;
+    let records = world.audit(&world.token, 0, 0).await.unwrap().records;
+    assert!(!format!("{made} {records:?}").contains("s3cret"));
+    let move_to = |url: &str| ask(Method::PATCH, "/demo/brokers/hello/push/p", json!({"url": url, "check": false}));
+    for (url, why) in [
+        ("postgres://u@other.example/a", "give it again"),
+        ("postgres://u@db.example/a?sslmode=disable", "give it again"),
+        (URL, "its kind cannot change"),
+    ] {
+        assert!(format!("{:?}", world.rest(move_to(url)).await).contains(why), "{url}");
+    }
+    for url in ["postgres://u@db.example/b", "postgres://u:new@other.example/a"] {
+        let changed = world.done(move_to(url)).await;
+        assert_eq!((&changed["has_password"], &changed["headers"]), (&json!(true), &json!([])));
+    }
+}

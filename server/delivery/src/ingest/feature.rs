@@ -96,7 +96,7 @@ impl IngestFeature {
     /// See [`rookery_broker::Services::ingest`].
     pub fn append(&self, answer: Arc<Mailbox>, ingest: IngestId, token: u64, batch: &IngestBatch) {
         let mut append = Append { answer, ingest, token, frames: Frames::default() };
-        batch.messages().for_each(|(topic, message)| append.frames.push_mqtt(topic, message));
+        batch.messages().for_each(|(user, topic, message)| append.frames.push_mqtt_of(user, topic, message));
         match &mut *self.waiting.lock() {
             Some(waiting) => waiting.push(append),
             None => self.write(append),
@@ -170,6 +170,16 @@ impl IngestFeature {
         for figure in FIGURES.iter().filter(|figure| figure.metric.ends_with("_total")) {
             page.counters(figure.metric, figure.help, all.iter().map(|(labels, it)| (labels.clone(), (figure.of)(it))));
         }
+        let users = all.iter().flat_map(|(labels, progress)| {
+            progress.users.iter().map(move |it| {
+                let [namespace, broker, ingest] = labels.clone();
+                ([namespace, broker, ingest, ("user", it.user.clone())], it)
+            })
+        });
+        let frames = users.clone().map(|(labels, it)| (labels, it.frames));
+        page.counters("rookery_ingest_user_frames_total", "Frames that were written to the log, by user name.", frames);
+        let bytes = users.map(|(labels, it)| (labels, it.bytes));
+        page.counters("rookery_ingest_user_bytes_total", "Bytes that were written to the log, by user name.", bytes);
         let seal_ages = all.iter().map(|(labels, _)| labels).zip(seal_ages);
         page.gauges("rookery_ingest_seal_age_seconds", "How long a segment may stay open.", seal_ages);
         let mut gauges = |name, help, value: &dyn Fn(&Progress) -> f64| {

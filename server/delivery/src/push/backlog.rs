@@ -1,4 +1,4 @@
-//! The undelivered messages of a push subscription. Decides when they are sent, retried or given up. PURE.
+//! The undelivered messages in one lane of a push subscription. Decides when they are sent, retried or given up. PURE.
 //!
 //! There is one request at a time, and it has the oldest messages. So they arrive in the order of the session.
 
@@ -10,12 +10,23 @@ use rookery_base::clock::Moment;
 
 use crate::hooks::queue::{BATCH_BYTES, BATCH_MESSAGES};
 
-/// Most messages that are taken from the session: a request, and the next one. Further ones wait in the session.
-pub const HELD_MESSAGES: usize = 2 * BATCH_MESSAGES;
-/// The same in bytes. The last message may exceed it.
-const HELD_BYTES: usize = 2 * BATCH_BYTES;
 /// Delays before a request is repeated.
 pub const RETRY_DELAYS: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(60));
+
+/// The batches and the retries of one kind of destination.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Pace {
+    /// Maximum number of messages in a batch.
+    pub batch_messages: usize,
+    delays: Backoff,
+}
+
+impl Pace {
+    pub const HTTP: Self = Self { batch_messages: BATCH_MESSAGES, delays: RETRY_DELAYS };
+    /// For ingests, PostgreSQL and Kafka.
+    pub const BULK: Self =
+        Self { batch_messages: 2048, delays: Backoff::new(Duration::from_millis(500), Duration::from_secs(8)) };
+}
 
 /// Why a request failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,6 +37,8 @@ pub enum Failure {
     Refused,
     /// The request is too large for the server.
     TooLarge,
+    /// The destination has rejected each message of the batch, and would do so again.
+    Rejected,
 }
 
 impl Failure {
@@ -43,7 +56,7 @@ impl Failure {
 /// What to do now. Numbers count the oldest messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
-    /// Send them to the URL.
+    /// Send them to the destination.
     Send(usize),
     /// Publish them to the dead-letter topic.
     DeadLetter(usize),
@@ -59,6 +72,8 @@ struct Batch {
     /// How many; 0: there is no batch.
     size: usize,
     failures: u32,
+    /// The failures that count towards dead letters.
+    attempts: u32,
     /// When the retry delay after the last failure ends.
     due: Moment,
     /// Its attempts are used up. Each message is now sent once more, alone. It becomes a dead letter only if that
@@ -77,18 +92,27 @@ pub struct Backlog<T> {
     batch: Batch,
     /// Most messages in a request. Lowered while the server finds requests too large.
     most: usize,
-}
-
-impl<T> Default for Backlog<T> {
-    fn default() -> Self {
-        Self { held: VecDeque::new(), bytes: 0, batch: Batch::default(), most: BATCH_MESSAGES }
-    }
+    pace: Pace,
 }
 
 impl<T> Backlog<T> {
-    /// Whether another message may be taken from the session.
-    pub fn has_room(&self) -> bool {
-        self.held.len() < HELD_MESSAGES && self.bytes < HELD_BYTES
+    pub fn new(pace: Pace) -> Self {
+        Self { held: VecDeque::new(), bytes: 0, batch: Batch::default(), most: pace.batch_messages, pace }
+    }
+
+    /// The size of its messages.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Whether its oldest messages have failed, and are still to be sent.
+    pub fn is_failing(&self) -> bool {
+        self.batch.failures > 0
+    }
+
+    /// The message with so many older ones.
+    pub fn get_mut(&mut self, at: usize) -> Option<&mut T> {
+        self.held.get_mut(at).map(|(message, _)| message)
     }
 
     /// Adds a message of `bytes` bytes.
@@ -120,7 +144,7 @@ impl<T> Backlog<T> {
         }
     }
 
-    /// The oldest `count` messages have reached the URL or the dead-letter topic. Returns them.
+    /// The oldest `count` messages have reached the destination or the dead-letter topic. Returns them.
     pub fn done(&mut self, count: usize) -> Vec<T> {
         let (messages, sizes): (Vec<T>, Vec<usize>) = self.held.drain(..count).unzip();
         self.bytes -= sizes.iter().sum::<usize>();
@@ -129,12 +153,12 @@ impl<T> Backlog<T> {
             size => Batch { size, dead: self.batch.dead.saturating_sub(count), ..self.batch },
         };
         if self.held.is_empty() {
-            self.most = BATCH_MESSAGES;
+            self.most = self.pace.batch_messages;
         }
         messages
     }
 
-    /// The request has failed. `attempts`: how often it may; `None` if there is no dead-letter topic.
+    /// The request has failed. `attempts`: how often it may; `None` if this failure makes no dead letters.
     pub fn failed(&mut self, now: Moment, why: Failure, attempts: Option<u32>) {
         let batch = &mut self.batch;
         let several = batch.size > 1 && !batch.apart;
@@ -144,9 +168,11 @@ impl<T> Backlog<T> {
             return;
         }
         batch.failures = batch.failures.saturating_add(1);
+        batch.attempts = batch.attempts.saturating_add(attempts.is_some().into());
         match why {
-            _ if attempts.is_none_or(|attempts| batch.failures < attempts) => {
-                batch.due = now + RETRY_DELAYS.after(batch.failures)
+            Failure::Rejected if attempts.is_some() => batch.dead = batch.size,
+            _ if attempts.is_none_or(|attempts| batch.attempts < attempts) => {
+                batch.due = now + self.pace.delays.after(batch.failures)
             }
             Failure::Unavailable => batch.dead = batch.size,
             _ if several => batch.apart = true,
@@ -162,14 +188,14 @@ impl<T> Backlog<T> {
         self.done(count)
     }
 
-    /// The broker cannot take the dead letters now. They stay, and the URL gets another chance after the retry delay.
+    /// The broker cannot take the dead letters now. They stay, and the destination gets another chance after the retry delay.
     pub fn keep_dead_letters(&mut self, now: Moment) {
-        (self.batch.dead, self.batch.due) = (0, now + RETRY_DELAYS.after(self.batch.failures));
+        (self.batch.dead, self.batch.due) = (0, now + self.pace.delays.after(self.batch.failures));
     }
 
     /// The subscription was changed: the messages have all their attempts again, and the first one is now.
     pub fn begin_again(&mut self) {
-        (self.batch, self.most) = (Batch::default(), BATCH_MESSAGES);
+        (self.batch, self.most) = (Batch::default(), self.pace.batch_messages);
     }
 }
 

@@ -5,21 +5,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use rookery_base::clock::{Moment, UnixMillis};
+use rookery_base::clock::Moment;
 use rookery_base::conditions::ENDED;
 use rookery_base::ids::LogIndex;
 use rookery_broker::core::Settings;
 use rookery_broker::mqtt::codec::{Publish, QoS, ReasonCode};
 use rookery_edge::local::{Durable, Refused};
-use rookery_metadata::{Push, State};
+use rookery_metadata::{Push, PushKind, State};
 use rookery_query::status::PushProgress;
 use tokio::task::JoinSet;
 
-use super::Parts;
-use super::backlog::{Backlog, Next};
-use super::encode::{self, Taken};
-use super::send::{self, Sent};
+use super::backlog::Failure;
+use super::lanes::{Batch, Lanes, REJECTED, Sent};
+use super::message::Reader;
+use super::sink::Client;
 use super::stats::{Fate, Listed};
+use super::{Parts, ingest, send};
+use crate::hooks::Outcome;
 
 /// How often the messages in the session are counted, while some wait.
 const COUNT_EVERY: Duration = Duration::from_secs(1);
@@ -33,11 +35,12 @@ pub(super) struct Delivery<'a> {
     /// See [`queue_of`].
     queue: (usize, usize, QoS),
     listed: &'a Listed,
-    backlog: Backlog<Taken>,
-    /// At most one task. It ends with the connection.
-    sending: JoinSet<Sent>,
-    /// Why the last request failed.
-    failure: String,
+    reader: Reader,
+    lanes: Lanes,
+    /// One for each lane. A lane's task has it while a batch is in flight.
+    clients: Vec<Client>,
+    /// At most one task for each lane. They end with the connection.
+    sending: JoinSet<(usize, Client, Sent)>,
     /// How many messages waited in the session when they were last counted.
     behind: u64,
     count_at: Moment,
@@ -46,13 +49,24 @@ pub(super) struct Delivery<'a> {
 impl<'a> Delivery<'a> {
     pub(super) fn new(
         parts: &'a Arc<Parts>,
-        push: &Push,
+        push: Arc<Push>,
         settings: &Settings,
         session: Durable,
         listed: &'a Listed,
     ) -> Self {
-        let (push, (backlog, sending, failure, behind, count_at)) = (Arc::new(push.clone()), Default::default());
-        Self { parts, push, session, queue: queue_of(settings), listed, backlog, sending, failure, behind, count_at }
+        Self {
+            parts,
+            session,
+            queue: queue_of(settings),
+            listed,
+            reader: Reader::new(push.id, parts.rng.u64()),
+            lanes: Lanes::new(&push.target),
+            clients: (0..push.target.lanes()).map(|_| Client::default()).collect(),
+            sending: JoinSet::new(),
+            behind: 0,
+            count_at: Moment::default(),
+            push,
+        }
     }
 
     /// Returns why the connection has ended. The session has the unacknowledged messages for the next one.
@@ -66,12 +80,12 @@ impl<'a> Delivery<'a> {
         let (mut views, mut applied) = (self.parts.state.clone(), LogIndex(0));
         loop {
             // What has arrived shares the next request.
-            while self.backlog.has_room()
+            while self.lanes.has_room()
                 && let Some(message) = self.session.next().now_or_never()
             {
                 self.take(message?);
             }
-            let waits = self.backlog.messages().len() > 0;
+            let waits = self.lanes.held() > 0 || self.behind > 0;
             if waits && self.parts.clock.now() >= self.count_at {
                 self.count().await?;
             }
@@ -79,13 +93,23 @@ impl<'a> Delivery<'a> {
             if std::mem::replace(&mut applied, state.applied()) != state.applied() {
                 self.check_queue(&state)?;
             }
-            let retry_at = if self.sending.is_empty() { self.begin(state)? } else { None };
+            let retry_at = self.begin(&state)?;
+            let finished = self.lanes.take_acknowledgements();
+            if !finished.is_empty() {
+                self.session.acknowledge(finished).await?;
+            }
+            if self.has_other_lanes() && self.sending.is_empty() {
+                return Err(Refused::with(ReasonCode::ADMINISTRATIVE_ACTION, "the number of lanes was changed"));
+            }
             self.show();
             let wake_at = retry_at.map_or(self.count_at, |at| at.min(self.count_at));
             tokio::select! {
-                message = self.session.next(), if self.backlog.has_room() => self.take(message?),
+                message = self.session.next(), if self.lanes.has_room() => self.take(message?),
                 Some(sent) = self.sending.join_next() => {
-                    self.sent(sent.map_err(|error| Refused::with(ReasonCode::UNSPECIFIED_ERROR, error.to_string()))?).await?;
+                    let (lane, client, sent) = sent.map_err(|error| Refused::with(ReasonCode::UNSPECIFIED_ERROR, error.to_string()))?;
+                    self.clients[lane] = client;
+                    self.lanes.settle(lane, &sent, &self.push.target, self.parts.clock.now());
+                    self.report(sent);
                 }
                 Ok(()) = views.changed() => {}
                 () = tokio::time::sleep(wake_at.since(self.parts.clock.now())), if waits => {}
@@ -104,93 +128,141 @@ impl<'a> Delivery<'a> {
         }
     }
 
+    /// Then the batches in flight must end first, or a topic could be in two lanes at once.
+    fn has_other_lanes(&self) -> bool {
+        self.push.target.lanes() as usize != self.clients.len()
+    }
+
     fn take(&mut self, message: Publish) {
-        let (at, bytes) = (self.parts.clock.now(), encode::size(&message));
-        if self.backlog.messages().len() == 0 {
-            (self.behind, self.count_at) = (0, at + COUNT_EVERY);
+        // A message is old if the lanes are only faster than a long queue is read. Then the count must not be put off.
+        let taken = self.reader.read(message, self.parts.clock.wall());
+        let age = Duration::from_millis(taken.taken_on.0.saturating_sub(taken.queued_on.0));
+        if age < COUNT_EVERY && self.lanes.held() == 0 {
+            self.behind = 0;
+            self.count_at = self.parts.clock.now() + COUNT_EVERY;
         }
         self.behind = self.behind.saturating_sub(1);
-        self.backlog.add(Taken { message, at, on: self.parts.clock.wall() }, bytes);
+        self.lanes.add(taken);
     }
 
     async fn count(&mut self) -> Result<(), Refused> {
         if let Some(unacknowledged) = self.session.count().await? {
-            let held = self.backlog.messages().filter(|taken| taken.message.packet_id.is_some()).count();
-            self.behind = unacknowledged.saturating_sub(held as u64);
+            self.behind = unacknowledged.saturating_sub(self.lanes.unacknowledged() as u64);
         }
         self.count_at = self.parts.clock.now() + COUNT_EVERY;
         Ok(())
     }
 
-    /// Begins to send what is due. Returns when the retry delay ends.
-    fn begin(&mut self, state: Arc<State>) -> Result<Option<Moment>, Refused> {
+    /// Begins to send what is due. Returns when the first retry delay ends.
+    fn begin(&mut self, state: &Arc<State>) -> Result<Option<Moment>, Refused> {
         // After a deletion, the task of the subscription drops this connection.
-        let Some(push) = state.push(self.push.broker, self.push.id).cloned() else { return Ok(None) };
+        let Some(push) = state.push(self.push.broker, self.push.id) else { return Ok(None) };
         if push.modified_on != self.push.modified_on {
-            self.backlog.begin_again();
-            self.push = push.clone();
+            self.lanes.begin_again();
         }
-        let next = if push.paused { Next::Nothing } else { self.backlog.next(self.parts.clock.now()) };
-        let count = match next {
-            Next::Send(count) | Next::DeadLetter(count) => count,
-            Next::Wait(until) => return Ok(Some(until)),
-            Next::Nothing => return Ok(None),
-        };
-        self.session.check()?;
-        let messages: Vec<Taken> = self.backlog.messages().take(count).cloned().collect();
-        let (parts, failure) = (self.parts.clone(), self.failure.clone());
-        self.sending.spawn(async move {
-            match next {
-                Next::DeadLetter(_) => send::to_dead_letters(&parts, &state, &push, messages, &failure).await,
-                _ => send::to_url(&parts, &state, &push, &messages).await,
-            }
-        });
-        Ok(None)
+        self.push = push.clone();
+        if push.paused || self.has_other_lanes() {
+            return Ok(None);
+        }
+        let (batches, retry_at) = self.lanes.take_due(self.parts.clock.now());
+        for batch in batches {
+            self.session.check()?;
+            let mut client = std::mem::take(&mut self.clients[batch.lane]);
+            let (parts, state, push) = (self.parts.clone(), state.clone(), push.clone());
+            self.sending.spawn(async move {
+                let sent = send_batch(&parts, &state, &push, &mut client, &batch).await;
+                (batch.lane, client, sent)
+            });
+        }
+        Ok(retry_at)
     }
 
-    async fn sent(&mut self, sent: Sent) -> Result<(), Refused> {
-        let (now, wall, push) = (self.parts.clock.now(), self.parts.clock.wall(), self.push.clone());
-        let (broker, subscription, target) = (push.broker, &push.name, &push.target);
-        let done = match sent {
+    /// Shows the end of a batch in the status, the metrics and the log.
+    fn report(&self, sent: Sent) {
+        let (broker, subscription) = (self.push.broker, &self.push.name);
+        match sent {
             Sent::Delivered(count) => {
-                let progress = &mut self.listed.status.lock().progress;
-                progress.delivered_on = Some(wall);
-                if std::mem::take(&mut progress.failures) > 0 {
-                    tracing::info!(target: ENDED, %broker, %subscription, "the URL of a push subscription accepts messages again");
-                }
-                self.backlog.done(count)
+                self.note_delivery(count);
+                self.note_recovery();
             }
-            Sent::Failed(why, error) => {
+            Sent::Rejected(rejections) => {
+                self.note_delivery(rejections.iter().filter(|it| it.is_none()).count());
+                let why = rejections.into_iter().flatten().next().unwrap_or_default();
+                if self.push.target.dead_letter_topic.is_some() {
+                    self.note_error(format!("{REJECTED}: {why}"), 0);
+                } else {
+                    tracing::warn!(%broker, %subscription, "a rejected message blocks a push subscription that has no dead-letter topic");
+                    self.note_error(
+                        format!("{REJECTED}, which blocks later ones until you set a dead-letter topic: {why}"),
+                        1,
+                    );
+                }
+            }
+            Sent::Failed(_, error) => {
                 tracing::warn!(%broker, %subscription, error, "a request of a push subscription failed");
-                self.backlog.failed(now, why, target.dead_letter_topic.as_ref().map(|_| target.attempts));
-                self.note(wall, &error, 1);
-                self.failure = error;
-                Vec::new()
+                self.note_error(error, 1);
             }
-            Sent::Withdrawn => Vec::new(),
-            Sent::DeadLetters(settled, error) => {
-                let done = self.backlog.done_with(&settled);
-                if let Some(error) = error {
-                    tracing::warn!(%broker, %subscription, error, "a push subscription keeps its dead letters and tries again");
-                    self.backlog.keep_dead_letters(now);
-                    self.note(wall, &error, 0);
-                }
-                done
+            Sent::DeadLetters(_, Some(error)) => {
+                tracing::warn!(%broker, %subscription, error, "a push subscription keeps its dead letters and tries again");
+                // With HTTP, the request before it has counted.
+                self.note_error(error, (self.push.target.destination.kind != PushKind::Http).into());
             }
-        };
-        self.session.acknowledge(done.iter().filter_map(|taken| taken.message.packet_id).collect()).await
+            Sent::DeadLetters(_, None) if self.push.target.waits_in_outage() => self.note_recovery(),
+            Sent::DeadLetters(_, None) | Sent::Withdrawn => {}
+        }
     }
 
-    fn note(&self, wall: UnixMillis, error: &str, failures: u32) {
+    fn note_delivery(&self, messages: usize) {
+        if messages > 0 {
+            self.parts.stats.count(Fate::Delivered, messages);
+            self.listed.status.lock().progress.delivered_on = Some(self.parts.clock.wall());
+        }
+    }
+
+    fn note_recovery(&self) {
+        if !self.lanes.is_failing() && std::mem::take(&mut self.listed.status.lock().progress.failures) > 0 {
+            let (broker, subscription) = (self.push.broker, &self.push.name);
+            tracing::info!(target: ENDED, %broker, %subscription, "the destination of a push subscription accepts messages again");
+        }
+    }
+
+    fn note_error(&self, error: String, failures: u32) {
         let progress = &mut self.listed.status.lock().progress;
         progress.failures = progress.failures.saturating_add(failures);
-        progress.error = Some((wall, error.to_owned()));
+        progress.error = Some((self.parts.clock.wall(), error));
     }
 
     fn show(&self) {
-        let (mut status, held) = (self.listed.status.lock(), self.backlog.messages().len() as u64);
-        status.oldest = self.backlog.messages().next().map(|taken| taken.at);
-        status.progress.backlog = if held == 0 { 0 } else { held + self.behind };
+        let held = self.lanes.held() as u64;
+        let mut status = self.listed.status.lock();
+        if held > 0 || self.behind == 0 {
+            status.oldest = self.lanes.oldest().map(|taken| taken.queued_on.min(taken.taken_on));
+        }
+        status.progress.backlog = held + self.behind;
+    }
+}
+
+async fn send_batch(parts: &Parts, state: &State, push: &Arc<Push>, client: &mut Client, batch: &Batch) -> Sent {
+    let Batch { messages, given_up, .. } = batch;
+    if let Some(error) = given_up {
+        return send::to_dead_letters(parts, state, push, messages, error).await;
+    }
+    let written = match push.target.destination.kind {
+        PushKind::Http => return send::to_url(parts, state, push, messages).await,
+        PushKind::Ingest => ingest::write(parts, state, push, messages).await,
+        PushKind::Postgres | PushKind::Kafka => client.write(parts, push, messages).await,
+    };
+    parts.stats.ended(if written.is_ok() { Outcome::Answered } else { Outcome::Unreachable });
+    match written {
+        Err(outage) => Sent::Failed(Failure::Unavailable, outage),
+        Ok(rejected) if rejected.is_empty() => Sent::Delivered(messages.len()),
+        Ok(rejected) => {
+            let mut rejections = vec![None; messages.len()];
+            for it in rejected {
+                rejections[it.index] = Some(it.error);
+            }
+            Sent::Rejected(rejections)
+        }
     }
 }
 
@@ -202,8 +274,7 @@ pub(super) fn queue_of(settings: &Settings) -> (usize, usize, QoS) {
 
 impl Drop for Delivery<'_> {
     fn drop(&mut self) {
-        let unkept = self.backlog.messages().filter(|taken| taken.message.packet_id.is_none());
-        self.parts.stats.count(Fate::Dropped, unkept.count());
+        self.parts.stats.count(Fate::Dropped, self.lanes.unqueued());
         let mut status = self.listed.status.lock();
         status.oldest = None;
         status.progress = PushProgress { subscribed: false, backlog: 0, ..status.progress.clone() };

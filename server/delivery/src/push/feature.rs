@@ -1,43 +1,52 @@
 //! Push subscriptions on a node.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
-use rookery_base::clock::Moment;
+use parking_lot::Mutex;
+use rookery_base::clock::UnixMillis;
 use rookery_base::ids::BrokerId;
+use rookery_base::quota::{Limits, Quota};
 use rookery_base::threads::Threads;
 use rookery_edge::admission::settings_of;
+use rookery_edge::client::Trust;
 use rookery_edge::local::Local;
 use rookery_edge::outbound::{BodyBudget, Notifier};
-use rookery_metadata::State;
+use rookery_metadata::{Push, PushKind, State};
 use rookery_query::status::{PushProgress, SeenPush};
 use rookery_telemetry::Page;
 use tokio::task::JoinSet;
 
 use super::send::BODY_BYTES;
-use super::{Parts, PushStats};
+use super::{Parts, PushStats, ingest, send, sink};
 use crate::context::Context;
+use crate::ingest::IngestPort;
 
 /// Threads that run push subscriptions. Raft, leases (R18) and hooks must not wait while requests are written and signed.
 const THREADS: usize = 2;
+/// Destinations that a node tries at one time.
+const TRIALS: Limits = Limits { node: 256, account: 64, ..Limits::NONE };
 
 /// The push subscriptions that this node runs.
 pub struct PushFeature {
     context: Arc<Context>,
     stats: Arc<PushStats>,
+    /// Those of the running driver.
+    parts: Mutex<Weak<Parts>>,
+    trials: Quota,
 }
 
 impl PushFeature {
     pub fn new(context: Arc<Context>) -> Self {
-        Self { context, stats: Arc::default() }
+        Self { context, stats: Arc::default(), parts: Mutex::default(), trials: Quota::new(TRIALS) }
     }
 
     /// Starts the driver as one of `tasks`.
     ///
     /// # Errors
     /// What is wrong with the settings.
-    pub fn start(&self, tasks: &mut JoinSet<()>, local: Local) -> Result<(), String> {
-        let Context { node, config, clock, metadata, sealer, headroom, .. } = &*self.context;
-        let parts = Parts {
+    pub fn start(&self, tasks: &mut JoinSet<()>, local: Local, ingests: Arc<dyn IngestPort>) -> Result<(), String> {
+        let Context { node, config, clock, metadata, sealer, headroom, outbound, rng, .. } = &*self.context;
+        let parts = Arc::new(Parts {
             node: *node,
             state: metadata.watch(),
             settings: settings_of,
@@ -48,24 +57,45 @@ impl PushFeature {
             notifier: Notifier::start(&config.outbound)?,
             bodies: BodyBudget::new(BODY_BYTES.at_most(config.limits.transfer_parts().push_bodies), headroom.clone()),
             stats: self.stats.clone(),
-        };
+            outbound: outbound.clone(),
+            trust: config.outbound.ca.clone().map_or(Trust::System, Trust::SystemAnd),
+            ingest_log: Box::new(move |id| ingests.log(id)),
+            rng: rng.clone(),
+        });
+        *self.parts.lock() = Arc::downgrade(&parts);
         let threads = Threads::on_demand("pushes", THREADS);
         tasks.spawn(async move { super::run(parts, threads.lazy_handle()).await });
         Ok(())
     }
 
+    /// Tries the destination of `push` from this node, within 10 seconds. The subscription need not exist.
+    ///
+    /// # Errors
+    /// Why messages could not be delivered.
+    pub async fn try_destination(&self, push: &Push) -> Result<(), String> {
+        let parts = self.parts.lock().upgrade().ok_or("this node is not ready yet")?;
+        let state = self.context.metadata.view();
+        let permit = self.trials.try_take(state.namespace_holder(push.broker), 1);
+        let _permit = permit.map_err(|_| "this node is trying too many destinations at the moment")?;
+        match push.target.destination.kind {
+            PushKind::Http => send::try_url(&parts, &state, push).await,
+            PushKind::Ingest => ingest::find(&state, push).map(drop),
+            PushKind::Postgres | PushKind::Kafka => sink::try_server(&parts, push).await,
+        }
+    }
+
     /// What this node tells administrators about the push subscriptions of a broker.
     pub fn answer(&self, broker: BrokerId) -> Vec<SeenPush> {
-        let running = self.stats.running(self.context.clock.now()).into_iter().filter(|(of, ..)| *of == broker);
+        let running = self.stats.running(self.context.clock.wall()).into_iter().filter(|(of, ..)| *of == broker);
         running.map(|(_, id, progress)| SeenPush { id, node: self.context.node, progress }).collect()
     }
 
     pub fn metrics(&self, page: &mut Page) {
-        metrics(&self.stats, &self.context.metadata.view(), self.context.clock.now(), page);
+        metrics(&self.stats, &self.context.metadata.view(), self.context.clock.wall(), page);
     }
 }
 
-fn metrics(stats: &PushStats, state: &State, now: Moment, page: &mut Page) {
+fn metrics(stats: &PushStats, state: &State, now: UnixMillis, page: &mut Page) {
     let labelled = stats.running(now).into_iter().filter_map(|(broker, id, progress)| {
         let (push, broker) = (state.push(broker, id)?, state.broker(broker)?);
         let namespace = &state.namespace(broker.namespace)?.name;
@@ -82,10 +112,14 @@ fn metrics(stats: &PushStats, state: &State, now: Moment, page: &mut Page) {
     gauges("rookery_push_backlog_messages", "Messages of the push subscription that are not delivered yet.", |it| {
         it.backlog as f64
     });
+    gauges("rookery_push_lag_seconds", "Age of the oldest undelivered message.", |it| it.lag.as_secs_f64());
+    gauges("rookery_push_failures", "Batches of the push subscription that have failed in a row.", |it| {
+        f64::from(it.failures)
+    });
     gauges(
-        "rookery_push_lag_seconds",
-        "Time since the oldest undelivered message was read from the session's queue.",
-        |it| it.lag.as_secs_f64(),
+        "rookery_push_last_error_timestamp_seconds",
+        "Time of the last failure or rejected message; 0: none.",
+        |it| it.error.as_ref().map_or(0.0, |(on, _)| on.0 as f64 / 1000.0),
     );
     page.counters(
         "rookery_push_messages_total",

@@ -1,18 +1,22 @@
-//! Runs push subscriptions: sends the messages that match a filter to a tenant's URL. docs/reference/webhooks.md describes
-//! the requests.
+//! Runs push subscriptions: sends the messages that match a filter to a web server, an ingest, PostgreSQL or Kafka.
 //!
 //! A push subscription is the session of an MQTT client inside a node. Messages wait in that session's queue. Only one
 //! node runs the subscription, because only one can claim the client ID.
 //!
-//! Two modules are pure. [`backlog`] decides what is sent when, and [`encode`] writes
-//! bodies and dead letters. [`subscription`] connects, [`delivery`] serves one connection, and [`send`] sends one
-//! batch.
+//! Four modules are pure. [`message`] gives each message its ID, [`lanes`] and [`backlog`] decide what is sent when, and
+//! [`encode`] writes bodies and dead letters. [`subscription`] connects, and [`delivery`] serves one connection. [`send`],
+//! [`ingest`] and [`sink`] send one batch to the [`destination`].
 
 mod backlog;
 mod delivery;
+pub mod destination;
 mod encode;
 pub mod feature;
-pub mod send;
+mod ingest;
+mod lanes;
+pub(crate) mod message;
+mod send;
+mod sink;
 mod stats;
 mod subscription;
 #[cfg(test)]
@@ -22,16 +26,20 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use rookery_base::clock::SharedClock;
-use rookery_base::ids::NodeId;
+use rookery_base::ids::{IngestId, NodeId};
+use rookery_base::rng::SharedRng;
 use rookery_base::threads::LazyHandle;
 use rookery_broker::core::Settings;
 use rookery_edge::auth::Sealer;
+use rookery_edge::client::Trust;
 use rookery_edge::local::Local;
-use rookery_edge::outbound::{BodyBudget, Notifier};
+use rookery_edge::outbound::{BodyBudget, Notifier, Outbound};
+use rookery_ingest::log::Log;
 use rookery_metadata::{Broker, State};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+pub use self::lanes::REJECTED;
 pub use self::stats::PushStats;
 
 /// What push subscriptions need from the rest of the node.
@@ -44,7 +52,7 @@ pub struct Parts {
     pub settings: fn(&State, &Broker) -> Settings,
     /// Connects to the workers, and publishes dead letters.
     pub local: Local,
-    /// Decrypts the keys that sign requests.
+    /// Decrypts the keys that sign requests, and the secrets of destinations.
     pub sealer: Sealer,
     /// The clock.
     pub clock: SharedClock,
@@ -52,6 +60,13 @@ pub struct Parts {
     pub domain: String,
     /// Sends the requests.
     pub notifier: Notifier,
+    /// Connects to PostgreSQL and Kafka.
+    pub outbound: Arc<Outbound>,
+    /// The CAs for destinations that name none.
+    pub trust: Trust,
+    /// This node's log of an ingest.
+    pub ingest_log: Box<dyn Fn(IngestId) -> Option<Arc<Log>> + Send + Sync>,
+    pub rng: SharedRng,
     /// Bounds the bodies of the requests.
     pub bodies: BodyBudget,
     /// Shows how the subscriptions go.
@@ -60,8 +75,8 @@ pub struct Parts {
 
 /// Keeps a task on `threads` for each push subscription, until this is dropped. Without any, it wakes up only when the
 /// metadata changes.
-pub async fn run(parts: Parts, threads: LazyHandle) {
-    let (mut views, parts) = (parts.state.clone(), Arc::new(parts));
+pub async fn run(parts: Arc<Parts>, threads: LazyHandle) {
+    let mut views = parts.state.clone();
     let (mut known, mut tasks) = (BTreeSet::new(), JoinSet::new());
     loop {
         let state = views.borrow_and_update().clone();

@@ -1,16 +1,20 @@
 //! Sends one batch of a push subscription: to its URL, or to its dead-letter topic.
 
+use std::sync::Arc;
+
 use rookery_base::quota::{Holder, Limits};
 use rookery_broker::core::Admitted;
 use rookery_broker::mqtt::codec::{Publish, QoS, ReasonCode};
 use rookery_edge::auth::{signing_key, unseal_headers};
 use rookery_edge::local::Published;
 use rookery_edge::outbound::BodyMemory;
-use rookery_metadata::{Broker, Push, State};
+use rookery_metadata::{Broker, Push, PushKind, State};
 
 use super::Parts;
 use super::backlog::Failure;
-use super::encode::{self, Envelope, Taken};
+use super::encode::{self, Envelope};
+use super::lanes::Sent;
+use super::message::Taken;
 use super::stats::Fate;
 use super::subscription::admitted;
 use crate::hooks::{Outcome, signed};
@@ -18,27 +22,14 @@ use crate::hooks::{Outcome, signed};
 /// Most bytes of an answer that are read. After a longer one, the next request may need a new connection.
 const ANSWER_BYTES: usize = 1 << 20;
 
-/// Bodies up to this size do not count, and never wait. Their number is bounded, because each subscription has one
+/// Bodies up to this size do not count, and never wait. Their number is bounded, because each lane has one
 /// request at a time.
 pub(super) const SMALL_BODY_BYTES: usize = 128 << 10;
 /// Bytes of larger bodies in memory. Further requests wait. Within a namespace, the oldest is sent first.
 pub const BODY_BYTES: Limits = Limits { node: 128 << 20, account: 64 << 20, ..Limits::NONE };
 
-/// How the sending of a batch ended.
-#[derive(Debug, PartialEq, Eq)]
-pub enum Sent {
-    /// The URL has taken so many messages.
-    Delivered(usize),
-    /// The URL has taken none, with the error for people.
-    Failed(Failure, String),
-    /// No request began: the subscription was changed, or the node stopped serving, while the request waited for memory.
-    Withdrawn,
-    /// For each message, whether its dead letter was published or dropped. If one was neither, the error says why.
-    DeadLetters(Vec<bool>, Option<String>),
-}
-
 /// Sends `messages` to the subscription's URL.
-pub async fn to_url(parts: &Parts, state: &State, push: &Push, messages: &[Taken]) -> Sent {
+pub async fn to_url(parts: &Parts, state: &State, push: &Push, messages: &[Arc<Taken>]) -> Sent {
     let owner = state.broker(push.broker).and_then(|broker| Some((broker, state.namespace(broker.namespace)?)));
     let answer = match owner {
         Some((broker, namespace)) => {
@@ -53,17 +44,24 @@ pub async fn to_url(parts: &Parts, state: &State, push: &Push, messages: &[Taken
     let (outcome, sent) = match answer {
         Ok(status) => match Failure::of(status) {
             None => (Outcome::Answered, Sent::Delivered(messages.len())),
-            Some(why) => {
-                (Outcome::Status, Sent::Failed(why, format!("the URL responded with the HTTP status {status}")))
-            }
+            Some(why) => (Outcome::Status, Sent::Failed(why, status_error(status))),
         },
         Err((outcome, error)) => (outcome, Sent::Failed(Failure::Unavailable, error)),
     };
     parts.stats.ended(outcome);
-    if let Sent::Delivered(count) = sent {
-        parts.stats.count(Fate::Delivered, count);
-    }
     sent
+}
+
+/// Sends a request without messages.
+pub async fn try_url(parts: &Parts, state: &State, push: &Push) -> Result<(), String> {
+    let broker = state.broker(push.broker).ok_or("the broker was deleted")?;
+    let memory = parts.bodies.memory(state.namespace_holder(push.broker));
+    let status = request(parts, broker, "", push, &[], memory).await.map_err(|(_, error)| error)?;
+    if Failure::of(status).is_some() { Err(status_error(status)) } else { Ok(()) }
+}
+
+fn status_error(status: u16) -> String {
+    format!("the URL responded with the HTTP status {status}")
 }
 
 /// `None` if the request must not begin any more. The wait may be long, and no request begins after `push pause`.
@@ -95,7 +93,7 @@ async fn request(
     broker: &Broker,
     host: &str,
     push: &Push,
-    messages: &[Taken],
+    messages: &[Arc<Taken>],
     mut memory: BodyMemory,
 ) -> Result<u16, (Outcome, String)> {
     let key = broker.active_key().and_then(|key| signing_key(&parts.sealer, key).ok()).ok_or_else(no_key)?;
@@ -111,8 +109,8 @@ fn no_key() -> (Outcome, String) {
     (Outcome::NoKey, signed::NO_KEY.to_owned())
 }
 
-/// Publishes `messages` to the subscription's dead-letter topic. `error` is why the URL did not take them.
-pub async fn to_dead_letters(parts: &Parts, state: &State, push: &Push, messages: Vec<Taken>, error: &str) -> Sent {
+/// Publishes `messages` to the subscription's dead-letter topic. `error` is why the destination did not take them.
+pub async fn to_dead_letters(parts: &Parts, state: &State, push: &Push, messages: &[Arc<Taken>], error: &str) -> Sent {
     let kept = |why: &str| format!("{error}, and the dead letter cannot be published: {why}");
     let (Some(by), Some(broker), Some(topic)) =
         (admitted(parts, push), state.broker(push.broker), &push.target.dead_letter_topic)
@@ -122,8 +120,9 @@ pub async fn to_dead_letters(parts: &Parts, state: &State, push: &Push, messages
     // The worker checks a dead letter against the broker's limits, without the exemptions of `by`.
     let limits = (parts.settings)(state, broker);
     let (qos, max_packet) = (limits.qos().min(QoS::AtLeastOnce), limits.max_packet);
-    let envelope = Envelope { topic, qos, subscription: push.name.as_str(), error, max_packet };
-    let (letters, whole): (Vec<_>, Vec<_>) = messages.iter().map(|it| envelope.dead_letter(&it.message)).unzip();
+    let names_origin = push.target.destination.kind != PushKind::Http;
+    let envelope = Envelope { topic, qos, subscription: push.name.as_str(), error, names_origin, max_packet };
+    let (letters, whole): (Vec<_>, Vec<_>) = messages.iter().map(|it| envelope.dead_letter(it)).unzip();
     let (mut settled, mut failure) = (Vec::new(), None);
     // A refusal does not stop the letters behind it, so each outcome counts.
     for (outcome, whole) in publish(parts, &by, letters).await.into_iter().zip(whole) {

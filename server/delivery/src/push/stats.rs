@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use parking_lot::Mutex;
-use rookery_base::clock::Moment;
+use rookery_base::clock::UnixMillis;
 use rookery_base::ids::{BrokerId, PushId};
 use rookery_query::status::PushProgress;
 
@@ -14,7 +15,7 @@ use crate::hooks::Outcome;
 /// What became of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fate {
-    /// The URL has taken it.
+    /// The destination has taken it.
     Delivered,
     /// It went to the dead-letter topic.
     DeadLetter,
@@ -44,8 +45,8 @@ impl Fate {
 pub(super) struct Status {
     /// Without the lag, which depends on the time.
     pub progress: PushProgress,
-    /// When its oldest message was taken from the session.
-    pub oldest: Option<Moment>,
+    /// When its oldest message was queued.
+    pub oldest: Option<UnixMillis>,
 }
 
 type Key = (BrokerId, PushId);
@@ -87,11 +88,12 @@ impl PushStats {
     }
 
     /// The subscriptions that this node runs, or tries to run.
-    pub fn running(&self, now: Moment) -> Vec<(BrokerId, PushId, PushProgress)> {
+    pub fn running(&self, now: UnixMillis) -> Vec<(BrokerId, PushId, PushProgress)> {
         let running = self.running.lock();
         let all = running.iter().map(|((broker, id), status)| {
             let Status { progress, oldest } = &*status.lock();
-            (*broker, *id, PushProgress { lag: now.since(oldest.unwrap_or(now)), ..progress.clone() })
+            let lag = Duration::from_millis(now.0.saturating_sub(oldest.unwrap_or(now).0));
+            (*broker, *id, PushProgress { lag, ..progress.clone() })
         });
         all.collect()
     }

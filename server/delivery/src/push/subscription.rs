@@ -11,8 +11,9 @@ use rookery_edge::local::{SESSION_EXPIRY, runner};
 use rookery_metadata::{MAX_CLIENT_ID_BYTES, Push, State};
 
 use super::Parts;
-use super::backlog::{HELD_MESSAGES, RETRY_DELAYS};
+use super::backlog::RETRY_DELAYS;
 use super::delivery::Delivery;
+use super::lanes::window;
 use super::stats::Listed;
 
 /// Longest delay between two tries to connect.
@@ -57,7 +58,9 @@ async fn serve(parts: &Arc<Parts>, push: &Push) -> Infallible {
 
 /// Connects, and delivers until the connection ends. Returns whether there was a connection, and the error.
 async fn connect(parts: &Arc<Parts>, push: &Push, listed: &Listed) -> (bool, String) {
-    let Some(by) = admitted(parts, push) else { return (false, "the broker was deleted".to_owned()) };
+    let current = parts.state.borrow().push(push.broker, push.id).cloned();
+    let Some(push) = current else { return (false, "it was deleted".to_owned()) };
+    let Some(by) = admitted(parts, &push) else { return (false, "the broker was deleted".to_owned()) };
     match parts.local.resume(&by, &push.filter).await {
         Ok(session) => {
             let why = Delivery::new(parts, push, &by.settings, session, listed).run().await;
@@ -75,7 +78,7 @@ pub(super) fn admitted(parts: &Parts, push: &Push) -> Option<Admitted> {
     let own = Settings {
         max_client_id: usize::from(MAX_CLIENT_ID_BYTES),
         max_session_expiry: SESSION_EXPIRY,
-        send_maximum: u16::try_from(HELD_MESSAGES).unwrap_or(u16::MAX),
+        send_maximum: u16::try_from(window(&push.target)).unwrap_or(u16::MAX),
         ..Settings::default()
     };
     let settings = (parts.settings)(&state, state.broker(push.broker)?).with_exemptions(&own);

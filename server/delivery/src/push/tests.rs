@@ -17,8 +17,9 @@ use rookery_metadata::{
     BrokerSettings, Command, CommandBody, Level, Name, Outcome, Push, PushChange, PushPatch, PushTarget, apply,
 };
 
-use super::encode::Taken;
-use super::send::{SMALL_BODY_BYTES, Sent};
+use super::lanes::Sent;
+use super::message::Taken;
+use super::send::SMALL_BODY_BYTES;
 use super::*;
 
 const ACCOUNT: AccountId = AccountId(1);
@@ -48,9 +49,9 @@ fn change(views: &watch::Sender<Arc<State>>, body: CommandBody) {
     views.send_replace(Arc::new(state));
 }
 
-fn taken(payloads: &[usize]) -> Vec<Taken> {
+fn taken(payloads: &[usize]) -> Vec<Arc<Taken>> {
     let message = |bytes| Publish { topic: "a".into(), payload: vec![0; bytes].into(), ..Publish::default() };
-    payloads.iter().map(|bytes| Taken { message: message(*bytes), at: <_>::default(), on: UnixMillis(0) }).collect()
+    payloads.iter().map(|bytes| Arc::new(Taken { message: message(*bytes), ..<_>::default() })).collect()
 }
 
 /// One broker with one subscription.
@@ -66,7 +67,8 @@ impl World {
     fn new(url: &str) -> Self {
         let (views, sealer, id) = (watch::Sender::default(), Sealer::new([7; 32], &[]), NamespaceId(1));
         let keys = vec![generate_key(&sealer, &SystemRng), generate_key(&sealer, &SystemRng)];
-        let target = PushTarget { url: url.into(), dead_letter_topic: Some("dead".into()), attempts: 2, headers: None };
+        let target =
+            PushTarget { url: url.into(), dead_letter_topic: Some("dead".into()), attempts: 2, ..<_>::default() };
         let (filter, settings) = ("a/b/c/#".into(), BrokerSettings::default());
         for body in [
             CommandBody::RaiseLevel { to: Level::LATEST },
@@ -88,6 +90,10 @@ impl World {
             domain: "example.com".into(),
             notifier: testing::notifier(),
             bodies: BodyBudget::new(send::BODY_BYTES, <_>::default()),
+            outbound: testing::to_loopback(),
+            trust: Trust::System,
+            ingest_log: Box::new(|_| None),
+            rng: Arc::new(SystemRng),
             stats: Arc::default(),
         };
         let push = state.push(BROKER, PushId(1)).unwrap().clone();
@@ -95,12 +101,12 @@ impl World {
     }
 
     /// Publishes dead letters, which the worker answers so. Also returns the letters that the worker got.
-    async fn dead_letters(&self, messages: Vec<Taken>, answers: &[ReasonCode]) -> (Sent, Vec<Publish>) {
+    async fn dead_letters(&self, messages: Vec<Arc<Taken>>, answers: &[ReasonCode]) -> (Sent, Vec<Publish>) {
         let worker = async {
             let got = self.node.publishes().await.into_iter().zip(answers);
             got.map(|((letter, answer), reason)| (letter, answer(*reason)).0).collect()
         };
-        tokio::join!(send::to_dead_letters(&self.parts, &self.state, &self.push, messages, "500"), worker)
+        tokio::join!(send::to_dead_letters(&self.parts, &self.state, &self.push, &messages, "500"), worker)
     }
 
     async fn send(&self, bytes: usize) -> Sent {

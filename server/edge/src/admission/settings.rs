@@ -9,7 +9,7 @@ use rookery_base::ids::BrokerId;
 use rookery_base::limits::USUAL_PACKET_BYTES;
 use rookery_broker::core::{Ceilings, HookTopics, QoS, Settings, UserNameRule, WillPolicy};
 use rookery_broker::mqtt::session::hub;
-use rookery_metadata::{Broker, BrokerLimits, HookRules, State};
+use rookery_metadata::{Broker, BrokerLimits, HookRules, PushKind, State};
 use rookery_storage::retained::Bounds;
 
 /// Below these ceilings, a client's part of a shard's reserve is too small for the messages between two ordinary reports.
@@ -26,6 +26,7 @@ pub fn settings_of(state: &State, broker: &Broker) -> Settings {
         is_hub,
         max_packet: if adds_headers { limit.max(hub::PACKET_BYTES) } else { limit },
         pushed: pushes.map(|it| it.filter.clone()).collect(),
+        pushes_to_ingest: state.pushes_of(broker.id).any(|it| it.target.destination.kind == PushKind::Ingest),
         hook: hook_topics(state, broker),
         queues,
         ceilings: ceilings_of(state, broker.id),

@@ -116,8 +116,14 @@ impl Local {
 
 fn mail_for(by: &Admitted, packet: Bytes, tell: oneshot::Sender<ReasonCode>) -> Mail {
     let jti = Some(by.jti.clone()).filter(|jti| !jti.is_empty());
-    let publish =
-        ProgramPublish { broker: by.broker, client: by.client.clone(), owner: by.ownership.owner, jti, packet };
+    let publish = ProgramPublish {
+        broker: by.broker,
+        client: by.client.clone(),
+        user: by.user().cloned(),
+        owner: by.ownership.owner,
+        jti,
+        packet,
+    };
     // The caller may have given up.
     Mail::Publish { publish, answer: Box::new(move |reason| _ = tell.send(reason)) }
 }

@@ -120,8 +120,14 @@ async fn publish(stream: &Stream, worker: &Mailbox, Opening { broker, client, jt
     let (mut mail, mut answers) = (Vec::new(), Vec::new());
     for packet in packets.iter().cloned() {
         let (tell, told) = oneshot::channel();
-        let publish =
-            ProgramPublish { broker: *broker, client: client.clone(), owner: None, jti: jti.cloned(), packet };
+        let publish = ProgramPublish {
+            broker: *broker,
+            client: client.clone(),
+            user: None,
+            owner: None,
+            jti: jti.cloned(),
+            packet,
+        };
         mail.push(Mail::Publish { publish, answer: Box::new(move |reason| _ = tell.send(reason.value())) });
         answers.push(timeout(PROGRAM_PUBLISH_TIMEOUT, told));
     }

@@ -109,6 +109,10 @@ impl ClusterView for Admin {
         Some(&*self.features.ingest)
     }
 
+    fn try_push<'a>(&'a self, push: &'a rookery_metadata::Push) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(self.features.push.try_destination(push))
+    }
+
     fn count_received(&self, broker: BrokerId, bytes: u64) {
         let traffic = Traffic { received_messages: 1, received_bytes: bytes, ..Traffic::default() };
         self.cells.cluster().usage.count([(broker, traffic)].into());

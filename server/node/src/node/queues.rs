@@ -13,7 +13,7 @@ use rookery_base::topics::NamedQueue;
 use rookery_cluster::claims::Claims;
 use rookery_cluster::feeds::{BrokerQueueLimits, DiskFill, FeedsHost};
 use rookery_metadata::{Metadata, QueueRoom};
-use rookery_shard::{QueueLimits, QueueSize};
+use rookery_shard::{ClaimKey, QueueLimits, QueueSize, SessionTerms};
 use rookery_storage::retained::Lag;
 use rookery_storage::retained::store::Store;
 use tokio::sync::watch;
@@ -58,6 +58,17 @@ impl FeedsHost for QueueHost {
     fn named_queues(&self) -> (LogIndex, Vec<Arc<Vec<NamedQueue>>>) {
         let view = self.metadata.view();
         (view.applied(), view.queues_by_broker().cloned().collect())
+    }
+
+    fn session_terms(&self) -> Vec<(ClaimKey, SessionTerms)> {
+        let view = self.metadata.view();
+        let terms = view.pushes().filter_map(|push| {
+            let limits = view.broker(push.broker)?.settings.limits.on_disk(self.disk_bytes.load(Ordering::Relaxed));
+            let terms =
+                SessionTerms { bytes: push.target.queue_bytes(&limits), when_full: push.target.options.when_full };
+            Some((ClaimKey { broker: push.broker, client: push.client_id() }, terms))
+        });
+        terms.collect()
     }
 
     fn time(&self) -> Option<UnixMillis> {

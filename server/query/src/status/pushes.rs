@@ -27,13 +27,13 @@ pub struct SeenPush {
 pub struct PushProgress {
     /// Whether the node has the session, and the session has the filter.
     pub subscribed: bool,
-    /// Requests that have failed since the URL last took messages.
+    /// Requests that have failed since the destination last took messages.
     pub failures: u32,
     /// Messages that are not delivered yet.
     pub backlog: u64,
-    /// How long ago the node took the oldest of them from the session.
+    /// The age of the oldest of them.
     pub lag: Duration,
-    /// When the URL last took messages.
+    /// When the destination last took messages.
     pub delivered_on: Option<UnixMillis>,
     /// When something last went wrong, and what.
     pub error: Option<(UnixMillis, String)>,

@@ -120,6 +120,9 @@ impl View for Status {
         let mut of_node = figures.clone();
         (figures["name"], of_node["node"]) = (json!({"type": "string"}), json!({"type": "string"}));
         of_node["rebuild"] = ingest::Rebuild::schema(known);
+        let count = json!({"type": "integer"});
+        let of_user = json!({"user": {"type": "string"}, "accepted_frames": count, "accepted_bytes": count});
+        figures["users"] = json!({"type": "array", "items": {"type": "object", "properties": of_user}});
         figures["nodes"] = json!({"type": "array", "items": {"type": "object", "properties": of_node}});
         json!({"type": "object", "properties": figures})
     }

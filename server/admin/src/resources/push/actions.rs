@@ -1,15 +1,21 @@
 //! Actions on push subscriptions. The metadata has their settings. All live nodes are asked how they go.
 
+mod settings;
+
 use std::time::Duration;
 
 use rookery_base::ids::{BrokerId, PushId};
-use rookery_metadata::{CommandBody, Name, Push, PushChange, PushPatch, PushTarget};
-use rookery_proto::admin::{self, PushSubscription, PushSubscriptionRequest};
+use rookery_delivery::push::REJECTED;
+use rookery_delivery::push::destination::Secrets;
+use rookery_metadata::{CommandBody, Name, Push, PushChange, PushDestination, PushKind, PushPatch, PushTarget};
+use rookery_proto::admin::{self, PushSubscription, PushSubscriptionRequest, UpdatePushSubscriptionRequest};
 use rookery_query::status::{PushProgress, PushStatus};
 
+use self::settings::{KINDS, ON_OUTAGE, WHEN_FULL};
+use crate::api::audit::About;
 use crate::api::filters::check_selection;
-use crate::api::headers::{header_names, headers_after_move, headers_change};
-use crate::api::parse::{BrokerRef, name_in, non_empty};
+use crate::api::headers::header_names;
+use crate::api::parse::{BrokerRef, name_in, name_of};
 use crate::api::{Access, ApiError, ApiErrorKind, ApiResult, Call, Caller, Listed, rfc3339};
 
 /// How often a request may fail before its messages are dead letters, unless the caller says otherwise. The pauses
@@ -23,19 +29,34 @@ const ASK_EVERY: Duration = Duration::from_millis(50);
 
 pub async fn create(call: Call, r: admin::CreatePushSubscriptionRequest) -> ApiResult<PushSubscription> {
     let (of, name) = (BrokerRef::parse(&r.namespace, &r.broker)?, name_in("name", &r.name)?);
-    let (url, attempts) = (r.url.trim().to_owned(), r.attempts.unwrap_or(ATTEMPTS));
-    let (filter, dead_letter_topic) = (r.filter, non_empty(r.dead_letter_topic));
-    let about = |it: &Caller| {
-        let about = it.about_broker(&of).with(format!("name={name}, filter={filter}"));
-        about.setting("dead_letter_topic", dead_letter_topic.as_ref()).setting("attempts", Some(attempts))
-    };
+    let filter = r.filter.clone();
+    let kind = settings::kind_in(&r.url);
+    let mut r = settings::of_creation(r);
+    if matches!(kind, Ok(PushKind::Http)) {
+        r.attempts.get_or_insert(ATTEMPTS);
+    }
+    let about = |it: &Caller| with_settings(it.about_broker(&of).with(format!("name={name}, filter={filter}")), &r);
     let caller = call.change(Access::USER, "create push subscription", &r.request_id, about).await?;
     let broker = caller.broker(&of)?.id;
-    caller.check_url("url", &url)?;
-    check_selection(&filter)?;
-    let headers = headers_change(&caller, broker, &r.headers)?.flatten();
-    let (id, target) = (PushId(caller.rng.u128()), PushTarget { url, dead_letter_topic, attempts, headers });
-    let change = PushChange::Create { id, broker, name: name.clone(), filter, target };
+    let destination = PushDestination { kind: kind?, ..PushDestination::default() };
+    let mut push = Push {
+        id: PushId(caller.rng.u128()),
+        broker,
+        name: name.clone(),
+        filter,
+        target: PushTarget { attempts: ATTEMPTS, destination, ..PushTarget::default() },
+        paused: false,
+        created_on: <_>::default(),
+        modified_on: <_>::default(),
+    };
+    settings::patch(&caller, &push, &r)?.apply_to(&mut push);
+    check_selection(&push.filter)?;
+    if r.check.unwrap_or(push.target.destination.kind != PushKind::Http) && !caller.is_retry() {
+        // A request that is refused anyway must not create a table.
+        caller.state.check_new_push(&push)?;
+        try_destination(&caller, &push).await?;
+    }
+    let change = PushChange::Create { id: push.id, broker, name: push.name, filter: push.filter, target: push.target };
     let (index, _) = caller.write(|| Ok(CommandBody::Push(change))).await?;
     // From then on, every node names the publishers of its messages.
     caller.in_cluster(index).await?;
@@ -57,21 +78,28 @@ pub async fn describe(call: Call, r: PushSubscriptionRequest) -> ApiResult<PushS
     shown(&caller, caller.broker(&of)?.id, &name).await
 }
 
-pub async fn update(call: Call, r: admin::UpdatePushSubscriptionRequest) -> ApiResult<PushSubscription> {
-    let (url, dead_letter_topic) = (r.url.map(|url| url.trim().to_owned()), r.dead_letter_topic.map(non_empty));
-    let (patch, headers) =
-        (PushPatch { url, dead_letter_topic, attempts: r.attempts, ..PushPatch::default() }, r.headers);
-    let r =
-        PushSubscriptionRequest { namespace: r.namespace, broker: r.broker, name: r.name, request_id: r.request_id };
-    change(call, "update push subscription", r, patch, &headers).await
+pub async fn update(call: Call, r: UpdatePushSubscriptionRequest) -> ApiResult<PushSubscription> {
+    let (of, name) = (BrokerRef::parse(&r.namespace, &r.broker)?, name_in("name", &r.name)?);
+    let about = |it: &Caller| {
+        with_settings(it.about_broker(&of).setting("name", Some(&name)).secret("url", r.url.is_some()), &r)
+    };
+    let caller = call.change(Access::USER, "update push subscription", &r.request_id, about).await?;
+    let broker = caller.broker(&of)?.id;
+    let old = caller.state.find_push(broker, &name)?;
+    let patch = settings::patch(&caller, old, &r)?;
+    if r.check.unwrap_or(patch.destination.is_some()) && !caller.is_retry() {
+        try_destination(&caller, &caller.state.patched_push(old, patch.clone())?).await?;
+    }
+    let change = PushChange::Update { broker, name: name.clone(), patch };
+    shown(&caller.apply(|| Ok(CommandBody::Push(change))).await?, broker, &name).await
 }
 
 pub async fn pause(call: Call, r: PushSubscriptionRequest) -> ApiResult<PushSubscription> {
-    change(call, "pause push subscription", r, PushPatch { paused: Some(true), ..PushPatch::default() }, &[]).await
+    set_paused(call, "pause push subscription", r, true).await
 }
 
 pub async fn resume(call: Call, r: PushSubscriptionRequest) -> ApiResult<PushSubscription> {
-    change(call, "resume push subscription", r, PushPatch { paused: Some(false), ..PushPatch::default() }, &[]).await
+    set_paused(call, "resume push subscription", r, false).await
 }
 
 pub async fn delete(call: Call, r: PushSubscriptionRequest) -> ApiResult<()> {
@@ -82,31 +110,39 @@ pub async fn delete(call: Call, r: PushSubscriptionRequest) -> ApiResult<()> {
     caller.restrict(|| Ok(CommandBody::Push(PushChange::Delete { broker, name }))).await
 }
 
-async fn change(
+async fn set_paused(
     call: Call,
     action: &'static str,
     r: PushSubscriptionRequest,
-    mut patch: PushPatch,
-    headers: &[String],
+    paused: bool,
 ) -> ApiResult<PushSubscription> {
     let (of, name) = (BrokerRef::parse(&r.namespace, &r.broker)?, name_in("name", &r.name)?);
-    let about = |it: &Caller| {
-        let about = it.about_broker(&of).setting("name", Some(&name)).secret("url", patch.url.is_some());
-        let dead_letter_topic = patch.dead_letter_topic.clone().map(Option::unwrap_or_default);
-        about
-            .setting("dead_letter_topic", dead_letter_topic)
-            .setting("attempts", patch.attempts)
-            .secret("headers", !headers.is_empty())
-    };
+    let about = |it: &Caller| it.about_broker(&of).setting("name", Some(&name));
     let caller = call.change(Access::USER, action, &r.request_id, about).await?;
     let broker = caller.broker(&of)?.id;
-    patch.url.iter().try_for_each(|url| caller.check_url("url", url))?;
-    patch.headers = headers_change(&caller, broker, headers)?;
-    if let (Some(url), None, Ok(old)) = (&patch.url, &patch.headers, caller.state.find_push(broker, &name)) {
-        patch.headers = headers_after_move(old.target.headers.as_ref(), &old.target.url, url)?;
-    }
+    let patch = PushPatch { paused: Some(paused), ..PushPatch::default() };
     let change = PushChange::Update { broker, name: name.clone(), patch };
     shown(&caller.apply(|| Ok(CommandBody::Push(change))).await?, broker, &name).await
+}
+
+/// Adds the settings of `r` to an audit record. Those of the destination appear only by name.
+fn with_settings(about: About, r: &UpdatePushSubscriptionRequest) -> About {
+    let about = about
+        .setting("dead_letter_topic", r.dead_letter_topic.as_ref())
+        .setting("attempts", r.attempts)
+        .setting("lanes", r.lanes)
+        .setting("queue_bytes", r.queue_bytes)
+        .setting("when_full", r.when_full.as_ref())
+        .setting("on_outage", r.on_outage.as_ref())
+        .secret("headers", !r.headers.is_empty());
+    settings::texts(r).iter().fold(about, |about, it| about.secret(it.name, it.value.is_some()))
+}
+
+async fn try_destination(caller: &Caller, push: &Push) -> ApiResult<()> {
+    let refuse = |why| {
+        ApiError::precondition(format!("nothing was changed, because the check of the destination failed: {why}"))
+    };
+    caller.cluster.try_push(push).await.map_err(refuse)
 }
 
 /// Waits until a node has subscribed. From then on, the subscription misses no message (P8).
@@ -169,15 +205,35 @@ fn message(caller: &Caller, push: &Push, Seen { node, progress, all_answered }: 
         _ if all_answered => "starting",
         _ => "unknown",
     };
-    let (last_error_on, last_error) = progress.error.map(|(on, error)| (rfc3339(on), error)).unwrap_or_default();
+    let (last_error_on, mut last_error) = progress.error.map(|(on, error)| (rfc3339(on), error)).unwrap_or_default();
+    if caller.is_viewer() && last_error.starts_with(REJECTED) {
+        last_error.truncate(last_error.find(':').unwrap_or(last_error.len()));
+    }
+    let target = &push.target;
+    let PushDestination { kind, table, view, topic, sasl_mechanism, user_name, ca, certificate } =
+        target.destination.clone();
+    let is_http = kind == PushKind::Http;
     PushSubscription {
         name: push.name.to_string(),
         client_id: push.client_id().to_string(),
         filter: push.filter.clone(),
-        url: caller.shown_url(&push.target.url),
-        dead_letter_topic: push.target.dead_letter_topic.clone().unwrap_or_default(),
-        attempts: push.target.attempts,
-        headers: header_names(push.target.headers.as_ref()),
+        url: if is_http { caller.shown_url(&target.url) } else { target.url.clone() },
+        dead_letter_topic: target.dead_letter_topic.clone().unwrap_or_default(),
+        attempts: if is_http { target.attempts } else { 0 },
+        headers: if is_http { header_names(target.headers.as_ref()) } else { Vec::new() },
+        destination: name_of(kind, KINDS).to_owned(),
+        has_password: !is_http && Secrets::has_password(target.headers.as_ref()),
+        table,
+        view,
+        topic,
+        sasl_mechanism,
+        user_name,
+        ca,
+        certificate,
+        lanes: target.lanes(),
+        queue_bytes: target.options.queue_bytes,
+        when_full: name_of(target.options.when_full, WHEN_FULL).to_owned(),
+        on_outage: name_of(target.waits_in_outage(), ON_OUTAGE).to_owned(),
         state: state.to_owned(),
         node,
         backlog: progress.backlog,

@@ -5,7 +5,7 @@ use super::*;
 const NOW: Moment = Moment(Duration::from_secs(100));
 
 fn with(count: usize) -> Backlog<usize> {
-    let mut backlog = Backlog::default();
+    let mut backlog = Backlog::new(Pace::HTTP);
     (0..count).for_each(|number| backlog.add(number, 1));
     backlog
 }
@@ -45,14 +45,11 @@ fn one_message_goes_at_once_and_those_that_came_meanwhile_go_together() {
 }
 
 #[test]
-fn requests_and_what_is_held_are_bounded() {
-    assert!(with(HELD_MESSAGES - 1).has_room() && !with(HELD_MESSAGES).has_room());
+fn requests_are_bounded() {
     let mut backlog = with(0);
     [BATCH_BYTES + 1, BATCH_BYTES / 2, BATCH_BYTES / 2, 1].into_iter().for_each(|bytes| backlog.add(0, bytes));
-    assert!(!backlog.has_room());
     assert_eq!(backlog.next(NOW), Next::Send(1), "a large message goes alone");
     backlog.done(1);
-    assert!(backlog.has_room());
     assert_eq!(backlog.next(NOW), Next::Send(2));
 }
 
