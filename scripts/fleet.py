@@ -1,4 +1,4 @@
-"""A cluster and its clients, for bench-queues, bench-fleet and bench-links."""
+"""A cluster and its clients, for bench-queues, bench-fleet, bench-links and bench-sinks."""
 
 import asyncio
 import contextlib

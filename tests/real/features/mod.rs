@@ -10,3 +10,4 @@ pub mod ingest;
 mod links;
 mod push;
 mod queues;
+mod sinks;
