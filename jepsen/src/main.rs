@@ -12,6 +12,7 @@ mod nemesis;
 mod options;
 mod overload;
 mod peer;
+mod postgres;
 mod recorder;
 mod report;
 mod run;

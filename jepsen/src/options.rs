@@ -305,8 +305,9 @@ impl RunOptions {
             }
             Workload::Jobs if plan.upgrades() => Some("needs queue options that the last release lacks"),
             Workload::Usage if plan.upgrades() => Some("needs totals that the last release lacks"),
+            Workload::Postgres if plan.upgrades() => Some("needs a destination that the last release lacks"),
             _ if hosts.is_empty() => None,
-            Workload::Backup | Workload::Hubs => Some("needs the suite's own cluster"),
+            Workload::Backup | Workload::Hubs | Workload::Postgres => Some("needs the suite's own cluster"),
             Workload::Ingest if rest.is_empty() => Some("needs --rest"),
             _ if workload.has_server() && callback.is_none() => Some("needs --callback"),
             _ => None,
@@ -317,15 +318,15 @@ impl RunOptions {
         let is_asked = |it: &Workload| self.workload.contains(it) || self.workload.contains(&Workload::All);
         let mut workloads: Vec<Workload> =
             Workload::each().filter(|it| is_asked(it) && obstacle(*it).is_none()).collect();
-        workloads.extend(self.workload.iter().find(|it| **it == Workload::Hubs));
-        workloads.extend(self.workload.iter().find(|it| **it == Workload::Usage));
+        let only_by_name = [Workload::Hubs, Workload::Postgres, Workload::Usage];
+        workloads.extend(only_by_name.into_iter().filter(|it| self.workload.contains(it)));
         if self.workload.contains(&Workload::Quiet) || plan.has(Fault::is_overload) {
             workloads.push(Workload::Quiet);
         }
         let only_servers = |choice: &Choice| family(&choice.word) == "server";
         ensure!(
             workloads.iter().any(|workload| workload.has_server()) || !plan.faults.iter().any(only_servers),
-            "faults of servers need the workload hook, push or ingest"
+            "faults of servers need the workload hook, push, postgres or ingest"
         );
         Ok(workloads)
     }

@@ -16,10 +16,11 @@ use crate::cluster::{Cluster, Equipment, MAX_NODES, SPARE, StepFailed};
 use crate::hosts::{Addresses, Host, Hosts};
 use crate::machine::links::{CLIENTS, Links};
 use crate::machine::network::Network;
-use crate::machine::scratch::Scratch;
+use crate::machine::scratch::{Scratch, postgres_folder};
 use crate::monitor::Monitor;
 use crate::nemesis::{Nemesis, steps};
 use crate::options::{Foreign, Plan, Start};
+use crate::postgres::Postgres;
 use crate::recorder::{Recorder, now};
 use crate::servers::Servers;
 use crate::workloads::{Env, Newcomers, Phase, Stage, Workload, start_bystanders, start_probes};
@@ -133,9 +134,17 @@ async fn on_own_cluster(plan: &Plan, cluster: &Rc<Cluster>, history: &Recorder) 
             ensure!(has_it, "the program has no mutant {mutant}; build it with `--features mutants`");
         }
         let monitor = Monitor::start(&cluster.hosts, MAX_NODES, history);
-        let servers = Some(Servers::start(cluster.network.address(CLIENTS).into(), history).await?);
-        let mut stage =
-            Stage::new(Env { servers, cluster: Some(cluster.clone()), ..env(plan, &cluster.hosts, history) });
+        let ip = cluster.network.address(CLIENTS).into();
+        let mut servers = Servers::start(ip, history).await?;
+        if plan.workloads.contains(&Workload::Postgres) {
+            let Equipment { scratch, logs, .. } = &cluster.equipment;
+            servers.postgres = Some(Postgres::create(postgres_folder(scratch), logs, ip).await?);
+        }
+        let mut stage = Stage::new(Env {
+            servers: Some(servers),
+            cluster: Some(cluster.clone()),
+            ..env(plan, &cluster.hosts, history)
+        });
         let newcomers = Rc::new(Newcomers::default());
         if plan.has(|fault| fault.needs_newcomers()) {
             newcomers.start(&mut stage).await?;

@@ -21,6 +21,7 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
 use crate::mqtt::{HOOK_MARK, parse_payload};
+use crate::postgres::Postgres;
 use crate::recorder::Recorder;
 
 /// The store's only bucket.
@@ -37,7 +38,7 @@ const FRAME_HEAD: usize = 17;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
     Well,
-    /// They take no connections, and answer 503 on those that are open.
+    /// They take no connections, and answer 503 on those that are open. PostgreSQL crashes.
     Down,
     /// They answer after a second, and every third request too late.
     Slow,
@@ -53,6 +54,8 @@ struct Shared {
 }
 
 pub struct Servers {
+    /// Only for the workload `postgres`.
+    pub postgres: Option<Postgres>,
     address: SocketAddr,
     shared: Arc<Shared>,
     accepting: RefCell<JoinSet<()>>,
@@ -67,7 +70,7 @@ impl Servers {
             leaving: Mutex::default(),
             objects: Mutex::default(),
         });
-        let servers = Self { address: listener.local_addr()?, shared, accepting: RefCell::default() };
+        let servers = Self { postgres: None, address: listener.local_addr()?, shared, accepting: RefCell::default() };
         servers.accept(listener);
         Ok(servers)
     }
@@ -92,7 +95,11 @@ impl Servers {
         } else if before == Mode::Down {
             self.accept(TcpListener::bind(self.address).await.context("cannot listen again")?);
         }
-        Ok(())
+        match &self.postgres {
+            Some(postgres) if mode == Mode::Down => postgres.crash(),
+            Some(postgres) if before == Mode::Down => postgres.start().await,
+            _ => Ok(()),
+        }
     }
 
     fn accept(&self, listener: TcpListener) {

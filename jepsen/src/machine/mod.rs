@@ -24,7 +24,7 @@ fn tool(words: &str, last: impl AsRef<OsStr>) -> Command {
 }
 
 /// Runs a tool to its end, and returns its output.
-fn run(command: &mut Command) -> Result<String> {
+pub fn run(command: &mut Command) -> Result<String> {
     let name = command.get_program().to_string_lossy().into_owned();
     let output = command.output().with_context(|| format!("cannot run {name}"))?;
     if !output.status.success() {

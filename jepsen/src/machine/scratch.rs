@@ -60,6 +60,10 @@ impl Scratch {
         cgroup::remove_all(&self.path, KILL_TIMEOUT)?;
         disks.iter().try_for_each(Disk::unmount)?;
         network::remove_namespaces(&self.name())?;
+        let postgres = postgres_folder(&self.path);
+        if postgres.exists() {
+            fs::remove_dir_all(&postgres).with_context(|| format!("cannot remove {}", postgres.display()))?;
+        }
         fs::remove_dir_all(&self.path).with_context(|| format!("cannot remove {}", self.path.display()))
     }
 
@@ -82,6 +86,11 @@ impl Drop for Scratch {
             eprintln!("chaos: {error:#}; try `chaos clean`");
         }
     }
+}
+
+/// Beside the run's folder, because PostgreSQL may run as a user who cannot enter that.
+pub fn postgres_folder(scratch: &Path) -> PathBuf {
+    scratch.with_file_name(format!("postgres-{}", name(scratch)))
 }
 
 fn parent() -> Result<PathBuf> {

@@ -71,24 +71,26 @@ pub enum Workload {
     Link,
     /// a push subscription
     Push,
+    /// a push subscription to a real PostgreSQL, which `server-down` crashes
+    Postgres,
     /// an ingest that delivers to S3
     Ingest,
     /// makes backups, and restores them afterwards
     Backup,
     /// publishes at all nodes, and reads the daily totals
     Usage,
-    /// all that the faults and the cluster allow, except `hubs`, `quiet` and `usage`
+    /// all that the faults and the cluster allow, except `hubs`, `postgres`, `quiet` and `usage`
     All,
 }
 
 impl Workload {
     /// Those that [`Workload::All`] stands for. `hubs` would bring a second fleet, and `quiet` comes with overload.
-    /// `usage` would add over a minute to each run.
+    /// `usage` would add over a minute to each run, and `postgres` needs PostgreSQL.
     pub fn each() -> impl Iterator<Item = Self> {
         Self::value_variants()
             .iter()
             .copied()
-            .filter(|workload| !matches!(workload, Self::All | Self::Hubs | Self::Quiet | Self::Usage))
+            .filter(|workload| !matches!(workload, Self::All | Self::Hubs | Self::Postgres | Self::Quiet | Self::Usage))
     }
 
     pub fn name(self) -> String {
@@ -114,6 +116,7 @@ impl Workload {
             Self::Jobs => Promise::P17,
             Self::Shared | Self::Named => Promise::Shared,
             Self::Push => Promise::Push,
+            Self::Postgres => Promise::Postgres,
             Self::Ingest => Promise::Ingest,
             Self::Backup => Promise::Backup,
             Self::Usage => Promise::Usage,
@@ -123,7 +126,7 @@ impl Workload {
 
     /// Whether nodes send requests to the suite's servers.
     pub fn has_server(self) -> bool {
-        matches!(self, Self::Hook | Self::Push | Self::Ingest)
+        matches!(self, Self::Hook | Self::Push | Self::Postgres | Self::Ingest)
     }
 
     /// Creates its broker and credentials, and starts its clients.
@@ -151,6 +154,7 @@ impl Workload {
             Self::Named => messages::named(stage).await,
             Self::Link => messages::link(stage).await,
             Self::Push => servers::push(stage).await,
+            Self::Postgres => servers::postgres(stage).await,
             Self::Ingest => servers::ingest(stage).await,
             Self::Backup => backup::backup(stage).await,
             Self::Usage => usage::usage(stage).await,

@@ -1,4 +1,4 @@
-//! Workloads in which nodes call the servers of a tenant: a hook (P11), a push subscription and an ingest.
+//! Workloads in which nodes call the servers of a tenant: a hook (P11), push subscriptions and an ingest.
 
 use std::time::Duration;
 
@@ -7,10 +7,13 @@ use rookery_check::history::{Event, Reply, Request};
 use rookery_proto::admin::CreatePushSubscriptionRequest;
 use rookery_proto::ingest::{ChangeIngestRequest, Destination, IngestRequest};
 
-use super::clients::{Publishing, clean};
+use super::clients::{Publishing, clean, persistent};
 use super::messages::watched_publishers;
-use super::{Env, Stage};
+use super::stage::Broker;
+use super::{Env, Phase, Stage};
 use crate::hosts::Host;
+use crate::mqtt::parse_payload;
+use crate::postgres::Postgres;
 use crate::servers::{BUCKET, Servers, UNCOPIED};
 
 const INGEST_TIMEOUT: Duration = Duration::from_secs(12);
@@ -27,25 +30,66 @@ pub async fn hook(stage: &mut Stage) -> Result<()> {
     watched_publishers(stage, &broker, false).await
 }
 
-pub async fn push(stage: &mut Stage) -> Result<()> {
-    let (url, broker) = (server_url(stage)? + "/push", stage.broker("push").await?);
-    let (env, filter) = (&stage.env, "push/#".to_owned());
+/// Subscribes the destination in `request` to the workload's topics. Returns the filter.
+async fn create_push(env: &Env, broker: &Broker, request: CreatePushSubscriptionRequest) -> Result<String> {
     let request = CreatePushSubscriptionRequest {
         namespace: env.namespace.clone(),
         broker: broker.api_name.clone(),
-        name: "all".to_owned(),
-        filter: filter.clone(),
-        url,
-        ..Default::default()
+        name: broker.name.clone(),
+        filter: format!("{}/#", broker.name),
+        ..request
     };
     let create = async |host: &Host, request_id| {
         host.admin.push().create(CreatePushSubscriptionRequest { request_id, ..request.clone() }).await
     };
     env.administer("create a push subscription", create).await?;
+    Ok(request.filter)
+}
+
+pub async fn push(stage: &mut Stage) -> Result<()> {
+    let (url, broker) = (server_url(stage)? + "/push", stage.broker("push").await?);
+    let env = &stage.env;
+    let filter = create_push(env, &broker, CreatePushSubscriptionRequest { url, ..Default::default() }).await?;
     env.history.record(Event::PushSet { filter });
     let (publishers, pace) = (broker.clients("publisher", 3, |_| clean()).await?, env.pace(3));
     stage.publishers(publishers, |number| Publishing::new(pace, move |_, _| format!("push/{number}")));
     stage.audit(&broker).await
+}
+
+fn database(env: &Env) -> Result<&Postgres> {
+    env.servers.as_ref().and_then(|servers| servers.postgres.as_ref()).context("the run has no PostgreSQL")
+}
+
+pub async fn postgres(stage: &mut Stage) -> Result<()> {
+    let broker = stage.broker("postgres").await?;
+    let env = &stage.env;
+    let request =
+        CreatePushSubscriptionRequest { url: database(env)?.url(), table: "messages".to_owned(), ..Default::default() };
+    let filter = create_push(env, &broker, request).await?;
+    env.history.record(Event::TableSet { filter });
+    // Those with a session resend their messages, which makes no duplicates at QoS 2.
+    let publishers = broker.clients("publisher", 8, |number| if number < 4 { clean() } else { persistent() }).await?;
+    let pace = env.pace(8);
+    stage.publishers(publishers, |number| Publishing {
+        qos: if number < 4 { 1 } else { 2 },
+        ..Publishing::new(pace, move |_, _| format!("postgres/{number}"))
+    });
+    stage.listen(async |env| {
+        env.reach(Phase::Drain).await;
+        // The last read reports an error.
+        while read_table(env).await.is_ok() {
+            tokio::time::sleep(Duration::from_secs(2)).await;
+        }
+    });
+    stage.close_with(async |env| read_table(env).await);
+    stage.audit(&broker).await
+}
+
+async fn read_table(env: &Env) -> Result<()> {
+    let rows = database(env)?.query("SELECT encode(payload, 'escape') FROM messages").await?;
+    env.history
+        .record(Event::TableRead { messages: rows.lines().map(|row| parse_payload(row.as_bytes()).0).collect() });
+    Ok(())
 }
 
 pub async fn ingest(stage: &mut Stage) -> Result<()> {

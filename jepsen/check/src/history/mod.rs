@@ -191,6 +191,14 @@ pub enum Event {
     Pushed {
         message: Message,
     },
+    /// From now on, messages that match the filter go to a table in PostgreSQL.
+    TableSet {
+        filter: String,
+    },
+    /// The message of each row in that table. A later entry replaces this one.
+    TableRead {
+        messages: Vec<Message>,
+    },
     /// The store has a commit marker whose segment has these messages. A later entry for the marker replaces this one.
     Stored {
         marker: String,

@@ -60,6 +60,7 @@ pub enum Promise {
     Shared,
     Expiry,
     Push,
+    Postgres,
     Ingest,
     Backup,
     Usage,
@@ -71,7 +72,7 @@ pub enum Promise {
 
 type Checker = fn(&Facts<'_>, &mut Finding);
 
-const PROMISES: [(Promise, &str, Checker); 27] = [
+const PROMISES: [(Promise, &str, Checker); 28] = [
     (Promise::P1, "changes by administrators last", admin::changes_last),
     (Promise::P2, "what is revoked is revoked everywhere", admin::revocations),
     (Promise::P3, "one connection for each client ID", takeover::check),
@@ -92,6 +93,7 @@ const PROMISES: [(Promise, &str, Checker); 27] = [
     (Promise::Shared, "one member of a shared group gets each message", shared::check),
     (Promise::Expiry, "a message expires on time", expiry::check),
     (Promise::Push, "a push subscription delivers each message, in order", servers::push),
+    (Promise::Postgres, "the table has each acknowledged message once", servers::postgres),
     (Promise::Ingest, "an accepted record is stored once", servers::ingest),
     (Promise::Backup, "a restored cluster has what the old one had", backup::check),
     (Promise::Usage, "daily totals count each message once", usage::check),

@@ -1,4 +1,4 @@
-//! What the servers of tenants got: a hook (P11), a push subscription, and the store of an ingest.
+//! What the servers of tenants got: a hook (P11), a push subscription, PostgreSQL, and the store of an ingest.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -50,6 +50,36 @@ pub fn push(facts: &Facts<'_>, finding: &mut Finding) {
         if filters.iter().any(|(since, filter)| *since < message.sent && matches(filter, message.topic)) {
             let text = || format!("message {id} was never pushed");
             must_arrive(facts, finding, pushed.contains(&id), [message.sent, acknowledged], text);
+        }
+    }
+}
+
+pub fn postgres(facts: &Facts<'_>, finding: &mut Finding) {
+    let mut filters = Vec::new();
+    let mut last_read: (usize, &[Message]) = (0, &[]);
+    for (position, event) in facts.events() {
+        match event {
+            Event::TableSet { filter } => filters.push((position, filter)),
+            Event::TableRead { messages } => last_read = (position, messages.as_slice()),
+            _ => {}
+        }
+    }
+    let (read, rows) = last_read;
+    let mut stored = BTreeSet::new();
+    for id in rows {
+        let is_repeated = !stored.insert(*id);
+        match facts.messages.get(id) {
+            None => finding.broken("invented", [read], format!("nobody published message {id} of the table")),
+            Some(message) if is_repeated => {
+                finding.broken("twice", [message.sent, read], format!("the table has message {id} more than once"));
+            }
+            Some(_) => {}
+        }
+    }
+    for (id, message, acknowledged) in facts.acknowledged() {
+        if filters.iter().any(|(since, filter)| *since < message.sent && matches(filter, message.topic)) {
+            let text = || format!("message {id} is not in the table");
+            must_arrive(facts, finding, stored.contains(&id), [message.sent, acknowledged], text);
         }
     }
 }

@@ -437,6 +437,19 @@ fn by_default_an_error_code_finishes_a_job() {
 }
 
 #[test]
+fn the_table_has_each_message_once() {
+    let mut s = Script::new();
+    s.add(Event::TableSet { filter: "t".into() });
+    let conn = s.connect("p", 1);
+    let [one, two] = [(); 2].map(|()| s.publish(conn, "t", 1, false));
+    let read = |messages| Event::TableRead { messages };
+    assert_eq!(after!(s, Postgres, s.add(read(vec![one])).add(read(vec![two, one]))), NOTHING);
+    assert_eq!(after!(s, Postgres, s.add(read(vec![one, two])).add(read(vec![one]))), ["lost"]);
+    assert_eq!(after!(s, Postgres, s.add(read(vec![one, two, one]))), ["twice"]);
+    assert_eq!(after!(s, Postgres, s.add(read(vec![one, two, 999]))), ["invented"]);
+}
+
+#[test]
 fn a_push_subscription_delivers_in_order() {
     let mut s = Script::new();
     s.add(Event::PushSet { filter: "t".into() });
