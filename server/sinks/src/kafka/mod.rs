@@ -23,8 +23,10 @@ use crate::{Address, CHECK_TIMEOUT, Connector, Message, Outage, Rejected, Sink, 
 
 /// Maximum number of connections to leaders.
 const MAX_CONNECTIONS: usize = 32;
-/// So many brokers are asked for metadata at once, so that a silent one delays nothing.
+/// So many brokers are asked for metadata at once, so that a silent one does not block the lookup.
 const PARALLEL_LOOKUPS: usize = 3;
+/// The head start of the first of them.
+const LOOKUP_DELAY: Duration = Duration::from_millis(200);
 /// Added partitions are used after this time at the latest.
 const METADATA_MAX_AGE: Duration = Duration::from_secs(300);
 /// Delays before the retries within one call. A new leader or a closed idle connection is then no outage.
@@ -166,10 +168,15 @@ impl Cluster {
     async fn metadata(&self, leaders: &[Option<Address>], is_check: bool) -> Result<MetadataResponse, Outage> {
         let mut brokers: BTreeSet<&Address> = distinct(leaders).take(MAX_SERVERS).collect();
         brokers.extend(&self.settings.servers);
-        let mut calls: Vec<_> = brokers.into_iter().map(|broker| self.metadata_from(broker, is_check)).collect();
-        // A broker that is cut off from the others has stale metadata, so it must not always be asked first.
-        let first = self.connector.rng.u64() as usize % calls.len().max(1);
-        calls.rotate_left(first);
+        let mut brokers = Vec::from_iter(brokers);
+        // A broker that is cut off from the others has stale metadata, so it must not always be the first to respond.
+        let first = self.connector.rng.u64() as usize % brokers.len().max(1);
+        brokers.rotate_left(first);
+        let mut calls = Vec::new();
+        for broker in brokers {
+            let delay = if calls.is_empty() { Duration::ZERO } else { LOOKUP_DELAY };
+            calls.push(self.metadata_from(broker, delay, is_check));
+        }
         let mut results = stream::iter(calls).buffer_unordered(PARALLEL_LOOKUPS);
         let mut errors = Vec::new();
         while let Some(result) = results.next().await {
@@ -182,7 +189,13 @@ impl Cluster {
         Err(Outage::new(errors.join("; ")))
     }
 
-    async fn metadata_from(&self, broker: &Address, is_check: bool) -> Result<MetadataResponse, Outage> {
+    async fn metadata_from(
+        &self,
+        broker: &Address,
+        delay: Duration,
+        is_check: bool,
+    ) -> Result<MetadataResponse, Outage> {
+        tokio::time::sleep(delay).await;
         self.connect(broker).await?.metadata(&self.settings.topic, is_check).await
     }
 
