@@ -58,6 +58,20 @@ test("each form does what its command does, and deleting asks first", async () =
       "Push subscriptions",
       "push describe --broker hello",
       { Filter: "p/#", URL: failingUrl, "Dead letter topic": "dead", Attempts: "3", Headers: "X-Key: a b" },
+      "Push to a webhook",
+    ],
+    [
+      "Push subscriptions",
+      "push describe --broker hello",
+      {
+        Filter: "p/#",
+        URL: `postgres://ann@${new URL(failingUrl).host}/db`,
+        Table: "t",
+        Password: "pw",
+        Check: false,
+        Lanes: "2",
+      },
+      "Push to PostgreSQL",
     ],
     [
       "Bridges",
@@ -67,13 +81,13 @@ test("each form does what its command does, and deleting asks first", async () =
     ["Ingests", "ingest describe --broker hello", { Destination: `${process.env.DEV_DIR}/ingest/readings` }],
     ["Hubs", "hub describe", {}],
   ];
-  for (const [title, describe, values] of kinds) {
+  for (const [title, describe, values, button] of kinds) {
     const volatile = /_on$|^(id|client_id|dead_letter_session|keys|state|nodes?|last_error|lag_ms|\w+_positions)$/;
     const stored = async () =>
       JSON.parse(await shell(`rookery ${describe} twin --output json`), (key, it) =>
         volatile.test(key) ? undefined : it,
       );
-    const begin = () => press(page, `New ${title.toLowerCase().slice(0, -1)}`);
+    const begin = () => press(page, button ?? `New ${title.toLowerCase().slice(0, -1)}`);
     await go(page, title);
     await begin();
     await confirm(page, { Name: "twin", ...values });

@@ -91,7 +91,10 @@ export async function sees(within, text) {
 }
 
 export async function fill(within, values) {
-  for (const [label, value] of Object.entries(values)) await within.getByLabel(label, { exact: true }).fill(value);
+  for (const [label, value] of Object.entries(values)) {
+    const field = within.getByLabel(label, { exact: true });
+    await (typeof value === "boolean" ? field.setChecked(value) : field.fill(value));
+  }
 }
 
 export async function confirm(page, values = {}) {

@@ -1,4 +1,4 @@
-// Queues and push subscriptions.
+// Queues, and what their page shares with push subscriptions, bridges and ingests.
 
 import { call } from "../api.js";
 import { duration, size } from "../format.js";
@@ -6,18 +6,13 @@ import { inBroker } from "../forms/command.js";
 import { action } from "../forms/dialog.js";
 import { mono } from "../widgets.js";
 import { backlogLink } from "./backlog.js";
-import { durationField, lastError, listCard, named, stateBadge, switchField } from "./resource.js";
+import { durationField, listCard, named, stateBadge, switchField } from "./resource.js";
 
 /** @import {Field} from "../forms/inputs.js" */
-/** @import {PushSubscription, Queue} from "../operations" */
+/** @import {Queue} from "../operations" */
 /** @import {Scope, Visit} from "../session.js" */
 
 export const URL_FIELD = { name: "url", label: "URL", required: true };
-const DEAD_LETTERS = {
-  name: "dead_letter_topic",
-  hint: "For messages that the URL does not take. Empty: they are sent until it does.",
-};
-const HEADERS = { name: "headers", flag: "header" };
 
 /**
  * For the verb of a command, gives what all changes of one item have.
@@ -99,52 +94,6 @@ export function queuesPage({ scope, signal }) {
       ],
     }),
     load: (page) => call("listQueues", { ...scope, ...page }),
-    cells,
-  });
-}
-
-/** @param {Visit} visit */
-export function pushPage({ scope, signal }) {
-  /** @param {PushSubscription} push */
-  function cells(push) {
-    const change = changesOf(scope, "push", "subscription", push.name);
-    return {
-      Name: named(push.name, mono(`${push.filter} → ${push.url}`)),
-      State: stateBadge(push.state),
-      Backlog: push.backlog,
-      Lag: duration(push.lag_ms),
-      "Last error": lastError(push),
-      Actions: [
-        backlogLink("push", push.name),
-        push.state === "paused"
-          ? action("Resume", "resumePushSubscription", change("Resume"))
-          : action("Pause", "pausePushSubscription", change("Pause")),
-        action("Edit", "updatePushSubscription", {
-          ...change("Update"),
-          fields: [
-            { ...URL_FIELD, current: push.url },
-            { ...DEAD_LETTERS, current: push.dead_letter_topic },
-            { name: "attempts", current: push.attempts },
-            HEADERS,
-          ],
-        }),
-        action("Delete", "deletePushSubscription", {
-          ...change("Delete"),
-          warning: "The messages that it has not delivered are lost.",
-        }),
-      ],
-    };
-  }
-  return listCard(signal, {
-    title: `Push subscriptions of ${scope.broker}`,
-    about: "Each sends matching messages to your web server, and retries when that fails.",
-    tools: action("New push subscription", "createPushSubscription", {
-      title: "Create a push subscription",
-      request: scope,
-      command: inBroker(scope, "push create"),
-      fields: ["name", "filter", URL_FIELD, DEAD_LETTERS, "attempts", { ...HEADERS, hint: "Each as `Name: value`." }],
-    }),
-    load: (page) => call("listPushSubscriptions", { ...scope, ...page }),
     cells,
   });
 }

@@ -18,6 +18,7 @@ const FILES: &[(&str, &str)] = embed![
     "admin/ingests.js",
     "admin/limits.js",
     "admin/logins.js",
+    "admin/push.js",
     "admin/resource.js",
     "admin/rules.js",
     "admin/sso.js",
