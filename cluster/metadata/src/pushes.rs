@@ -64,7 +64,8 @@ pub struct Push {
 pub struct PushTarget {
     /// The tenant's server.
     pub url: String,
-    /// The topic for messages that the server does not take. `None`: they are sent until it does.
+    /// The topic for messages that the server does not take. `None`: they go to [`Push::dead_letter_session`], or
+    /// are sent again if there is none.
     pub dead_letter_topic: Option<String>,
     /// How often a request may fail before its messages go to that topic; within [`PUSH_ATTEMPTS`].
     pub attempts: u32,
@@ -167,6 +168,11 @@ impl Push {
     /// The client ID of its session.
     pub fn client_id(&self) -> ClientId {
         self.id.client_id(self.name.as_str())
+    }
+
+    /// The client ID of the session that keeps its dead letters. HTTP has none.
+    pub fn dead_letter_session(&self) -> Option<ClientId> {
+        (self.target.destination.kind != PushKind::Http).then(|| self.id.client_id(&format!("{}.dead", self.name)))
     }
 }
 

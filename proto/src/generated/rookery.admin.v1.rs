@@ -1930,7 +1930,7 @@ pub struct PushSubscription {
     pub filter: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
     pub url: ::prost::alloc::string::String,
-    /// Where messages go that the URL does not take; empty: they are sent until it does.
+    /// Where rejected messages go. Empty: HTTP sends them again, and other destinations keep them in `dead_letter_session`.
     #[prost(string, tag = "4")]
     pub dead_letter_topic: ::prost::alloc::string::String,
     /// How often a request may fail before its messages go there.
@@ -1996,6 +1996,11 @@ pub struct PushSubscription {
     pub when_full: ::prost::alloc::string::String,
     #[prost(string, tag = "30")]
     pub on_outage: ::prost::alloc::string::String,
+    /// The rejected messages that it keeps, and the client ID of the session that has them. Not for HTTP.
+    #[prost(uint64, tag = "40")]
+    pub dead_letters: u64,
+    #[prost(string, tag = "41")]
+    pub dead_letter_session: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreatePushSubscriptionRequest {

@@ -61,12 +61,17 @@ pub fn subscription_of(letter: &Publish) -> Option<&str> {
     label(letter, SUBSCRIPTION)
 }
 
+/// The topic of the letters in [`Push::dead_letter_session`].
+pub(crate) fn queue_topic(push: &Push) -> String {
+    format!("$push/{}", push.id)
+}
+
 /// The message in a dead letter of `push`. Any publisher can copy the properties of one, so its topics must fit too.
 ///
 /// # Errors
 /// Why the letter cannot be sent back.
 pub fn open_for_push(push: &Push, letter: Publish) -> Result<Publish, String> {
-    if push.target.dead_letter_topic.as_ref() != Some(&letter.topic) {
+    if push.target.dead_letter_topic.as_ref() != Some(&letter.topic) && letter.topic != queue_topic(push) {
         return Err(format!("its topic is not the dead-letter topic of push subscription {}", push.name));
     }
     let client = label(&letter, CLIENT).filter(|it| it.len() <= usize::from(MAX_CLIENT_ID_BYTES)).unwrap_or_default();

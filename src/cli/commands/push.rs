@@ -106,8 +106,8 @@ pub struct Settings {
     /// What its full queue does. `broker`, the default, follows the broker's limit queue_full.
     #[arg(long, value_name = "POLICY", value_parser = ["broker", "drop_newest", "refuse"])]
     when_full: Option<String>,
-    /// The dead-letter topic, for messages that the destination rejects. Without one (""), they are retried, and block
-    /// later ones.
+    /// The dead-letter topic, for messages that the destination rejects. Without one (""), a webhook gets them
+    /// again, and other destinations keep them for `rookery backlog`.
     #[arg(long, value_name = "TOPIC")]
     dead_letter_topic: Option<String>,
     /// HTTP: attempts before a request's messages go to that topic, from 2 to 1000. A new subscription has 10.
@@ -238,6 +238,7 @@ fn describe(output: Output, mut push: PushSubscription) {
     let kind = push.destination.as_str();
     let applies = |field: &&str| match *field {
         "attempts" | "headers" | "on_outage" => matches!(kind, "http" | ""),
+        "dead_letters" | "dead_letter_session" => !push.dead_letter_session.is_empty(),
         "table" | "view" => kind == "postgresql",
         "topic" | "sasl_mechanism" | "user_name" => kind == "kafka",
         "has_password" | "ca" | "certificate" => matches!(kind, "postgresql" | "kafka"),

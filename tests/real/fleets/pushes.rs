@@ -75,6 +75,10 @@ async fn ids_outlast_a_dead_node_and_a_restore_and_are_not_used_again() {
     let said = try_admin(&cluster, 1, &format!("{create} --check")).await.expect_err("it is down");
     assert!(said.contains("status 503"), "{said}");
 
+    admin(&cluster, "ingest create alone").await;
+    let said = try_admin(&cluster, 1, "push create i --filter t --ingest alone").await.expect_err("has no copies");
+    assert!(said.contains("--replicated"), "{said}");
+
     let made =
         admin(&cluster, &format!("{create} --lanes 4 --on-outage wait --attempts 2 --dead-letter-topic dead")).await;
     admin(&cluster, "push pause p").await;
@@ -151,6 +155,29 @@ async fn an_ingest_takes_a_filter_once_and_counts_by_user() {
     let metrics = get(&cluster.info().node(1).http, "/metrics").await.expect("responds");
     assert!(metrics.contains("ingest=\"archive\",user=\"ann\"} 1\n"), "{metrics}");
     its_queue_has_its_own_limit(&cluster, &mut device).await;
+    rejected_messages_are_kept(&cluster).await;
+}
+
+/// First nobody subscribes to the dead-letter topic, and then there is none.
+async fn rejected_messages_are_kept(cluster: &Cluster) {
+    broker(cluster, "update", "--set packet_bytes=5000000").await;
+    let mut device = connect(cluster, 1, &credentials(cluster)[1]).await;
+    let frames = admin(cluster, "ingest status archive").await["accepted_frames"].as_u64().expect("a number");
+    for bytes in [4_200_000, 1] {
+        assert_eq!(publish(&mut device, "t/1", "x".repeat(bytes)).await, ReasonCode::SUCCESS);
+    }
+    shows(cluster, 1, "ingest status archive", |it| it["accepted_frames"] == frames + 1).await;
+    let push = admin(cluster, "push update p --dead-letter-topic=").await;
+    assert_eq!((&push["dead_letters"], &push["state"]), (&json!(1), &json!("running")));
+    let session = push["dead_letter_session"].as_str().expect("a client ID");
+    let list = format!("backlog list client {session}");
+    let first = admin(cluster, &list).await[0].clone();
+    assert!(first["user_properties"].to_string().contains("rookery-id"), "{first}");
+    assert_eq!(admin(cluster, &format!("backlog retry client {session} --all")).await["retried"], 1);
+    shows(cluster, 1, &list, |it| it[0]["id"] != first["id"] && it[0]["user_properties"] == first["user_properties"])
+        .await;
+    admin(cluster, "push delete p").await;
+    shows(cluster, 1, "client list", |it| !it.to_string().contains(session)).await;
 }
 
 async fn its_queue_has_its_own_limit(cluster: &Cluster, device: &mut Client) {

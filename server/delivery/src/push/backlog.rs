@@ -170,7 +170,7 @@ impl<T> Backlog<T> {
         batch.failures = batch.failures.saturating_add(1);
         batch.attempts = batch.attempts.saturating_add(attempts.is_some().into());
         match why {
-            Failure::Rejected if attempts.is_some() => batch.dead = batch.size,
+            Failure::Rejected => batch.dead = batch.size,
             _ if attempts.is_none_or(|attempts| batch.attempts < attempts) => {
                 batch.due = now + self.pace.delays.after(batch.failures)
             }

@@ -20,7 +20,7 @@ use super::lanes::{Batch, Lanes, REJECTED, Sent};
 use super::message::Reader;
 use super::sink::Client;
 use super::stats::{Fate, Listed};
-use super::{Parts, ingest, send};
+use super::{Parts, dead_letter_queue, ingest, send};
 use crate::hooks::Outcome;
 
 /// How often the messages in the session are counted, while some wait.
@@ -188,15 +188,8 @@ impl<'a> Delivery<'a> {
             Sent::Rejected(rejections) => {
                 self.note_delivery(rejections.iter().filter(|it| it.is_none()).count());
                 let why = rejections.into_iter().flatten().next().unwrap_or_default();
-                if self.push.target.dead_letter_topic.is_some() {
-                    self.note_error(format!("{REJECTED}: {why}"), 0);
-                } else {
-                    tracing::warn!(%broker, %subscription, "a rejected message blocks a push subscription that has no dead-letter topic");
-                    self.note_error(
-                        format!("{REJECTED}, which blocks later ones until you set a dead-letter topic: {why}"),
-                        1,
-                    );
-                }
+                tracing::warn!(%broker, %subscription, "the destination of a push subscription has rejected messages; they become dead letters");
+                self.note_error(format!("{REJECTED}: {why}"), 0);
             }
             Sent::Failed(_, error) => {
                 tracing::warn!(%broker, %subscription, error, "a request of a push subscription failed");
@@ -245,7 +238,10 @@ impl<'a> Delivery<'a> {
 async fn send_batch(parts: &Parts, state: &State, push: &Arc<Push>, client: &mut Client, batch: &Batch) -> Sent {
     let Batch { messages, given_up, .. } = batch;
     if let Some(error) = given_up {
-        return send::to_dead_letters(parts, state, push, messages, error).await;
+        return match push.target.destination.kind {
+            PushKind::Http => send::to_dead_letters(parts, state, push, messages, error).await,
+            _ => dead_letter_queue::keep(parts, state, push, messages).await,
+        };
     }
     let written = match push.target.destination.kind {
         PushKind::Http => return send::to_url(parts, state, push, messages).await,

@@ -12,7 +12,9 @@ use rookery_edge::client::Trust;
 use rookery_edge::local::Local;
 use rookery_edge::outbound::{BodyBudget, Notifier};
 use rookery_metadata::{Push, PushKind, State};
+use rookery_query::backlogs::FindBacklog;
 use rookery_query::status::{PushProgress, SeenPush};
+use rookery_shard::Backlog;
 use rookery_telemetry::Page;
 use tokio::task::JoinSet;
 
@@ -46,6 +48,7 @@ impl PushFeature {
     /// What is wrong with the settings.
     pub fn start(&self, tasks: &mut JoinSet<()>, local: Local, ingests: Arc<dyn IngestPort>) -> Result<(), String> {
         let Context { node, config, clock, metadata, sealer, headroom, outbound, rng, .. } = &*self.context;
+        let context = self.context.clone();
         let parts = Arc::new(Parts {
             node: *node,
             state: metadata.watch(),
@@ -60,6 +63,11 @@ impl PushFeature {
             outbound: outbound.clone(),
             trust: config.outbound.ca.clone().map_or(Trust::System, Trust::SystemAnd),
             ingest_log: Box::new(move |id| ingests.log(id)),
+            find_backlog: Box::new(move |session| {
+                let shard = context.metadata.view().group_of_client(session.broker, &session.client);
+                let queries = context.queries.clone();
+                Box::pin(async move { queries.ask_leader(shard, FindBacklog(Backlog::Session(session))).await })
+            }),
             rng: rng.clone(),
         });
         *self.parts.lock() = Arc::downgrade(&parts);
@@ -79,7 +87,7 @@ impl PushFeature {
         let _permit = permit.map_err(|_| "this node is trying too many destinations at the moment")?;
         match push.target.destination.kind {
             PushKind::Http => send::try_url(&parts, &state, push).await,
-            PushKind::Ingest => ingest::find(&state, push).map(drop),
+            PushKind::Ingest => ingest::check(&state, push),
             PushKind::Postgres | PushKind::Kafka => sink::try_server(&parts, push).await,
         }
     }

@@ -11,9 +11,20 @@ use super::destination::ingest_in;
 use super::message::Taken;
 
 /// The ingest that the subscription names.
-pub(super) fn find<'a>(state: &'a State, push: &Push) -> Result<&'a Arc<Ingest>, String> {
+fn find<'a>(state: &'a State, push: &Push) -> Result<&'a Arc<Ingest>, String> {
     let name = ingest_in(&push.target.url)?;
     state.find_ingest(push.broker, &name).map_err(|_| format!("the broker has no ingest {name}"))
+}
+
+/// Checks that the ingest exists, and is as safe from the loss of a node as the queue that the messages leave.
+pub(super) fn check(state: &State, push: &Push) -> Result<(), String> {
+    let Ingest { name, settings, .. } = &**find(state, push)?;
+    if !settings.replicated && state.nodes().count() > 1 {
+        return Err(format!(
+            "ingest {name} would lose messages with a node: run `rookery ingest update {name} --replicated` first"
+        ));
+    }
+    Ok(())
 }
 
 /// Returns the rejected messages once the others are on the disk, or why the log is unavailable.

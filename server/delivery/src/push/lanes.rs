@@ -39,7 +39,7 @@ pub enum Sent {
 pub struct Batch {
     pub lane: usize,
     pub messages: Vec<Arc<Taken>>,
-    /// Set if they go to the dead-letter topic: the lane's last error.
+    /// Set if they are dead letters: the lane's last error.
     pub given_up: Option<String>,
 }
 
@@ -163,7 +163,6 @@ impl Lanes {
                         Arc::make_mut(taken).rejection = Some(rejection.clone());
                     }
                 }
-                REJECTED.clone_into(error);
                 backlog.failed(now, Failure::Rejected, attempts);
                 done
             }

@@ -5,9 +5,10 @@
 //!
 //! Four modules are pure. [`message`] gives each message its ID, [`lanes`] and [`backlog`] decide what is sent when, and
 //! [`encode`] writes bodies and dead letters. [`subscription`] connects, and [`delivery`] serves one connection. [`send`],
-//! [`ingest`] and [`sink`] send one batch to the [`destination`].
+//! [`ingest`] and [`sink`] send one batch to the [`destination`], and [`dead_letter_queue`] keeps what that rejects.
 
 mod backlog;
+pub mod dead_letter_queue;
 mod delivery;
 pub mod destination;
 mod encode;
@@ -26,21 +27,27 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use rookery_base::clock::SharedClock;
+use rookery_base::consensus::BoxFuture;
 use rookery_base::ids::{IngestId, NodeId};
 use rookery_base::rng::SharedRng;
 use rookery_base::threads::LazyHandle;
 use rookery_broker::core::Settings;
+use rookery_cluster::feeds::BacklogHead;
 use rookery_edge::auth::Sealer;
 use rookery_edge::client::Trust;
 use rookery_edge::local::Local;
 use rookery_edge::outbound::{BodyBudget, Notifier, Outbound};
 use rookery_ingest::log::Log;
 use rookery_metadata::{Broker, State};
+use rookery_shard::ClaimKey;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 pub use self::lanes::REJECTED;
 pub use self::stats::PushStats;
+
+/// Asks the leader of a session's shard about its queue. `None`: no leader responds.
+type FindSession = Box<dyn Fn(ClaimKey) -> BoxFuture<'static, Option<Option<BacklogHead>>> + Send + Sync>;
 
 /// What push subscriptions need from the rest of the node.
 pub struct Parts {
@@ -66,6 +73,7 @@ pub struct Parts {
     pub trust: Trust,
     /// This node's log of an ingest.
     pub ingest_log: Box<dyn Fn(IngestId) -> Option<Arc<Log>> + Send + Sync>,
+    pub find_backlog: FindSession,
     pub rng: SharedRng,
     /// Bounds the bodies of the requests.
     pub bodies: BodyBudget,

@@ -120,13 +120,17 @@ pub async fn to_dead_letters(parts: &Parts, state: &State, push: &Push, messages
     // The worker checks a dead letter against the broker's limits, without the exemptions of `by`.
     let limits = (parts.settings)(state, broker);
     let (qos, max_packet) = (limits.qos().min(QoS::AtLeastOnce), limits.max_packet);
-    let names_origin = push.target.destination.kind != PushKind::Http;
-    let envelope = Envelope { topic, qos, subscription: push.name.as_str(), error, names_origin, max_packet };
+    let is_http = push.target.destination.kind == PushKind::Http;
+    let envelope = Envelope { topic, qos, subscription: push.name.as_str(), error, names_origin: !is_http, max_packet };
     let (letters, whole): (Vec<_>, Vec<_>) = messages.iter().map(|it| envelope.dead_letter(it)).unzip();
     let (mut settled, mut failure) = (Vec::new(), None);
     // A refusal does not stop the letters behind it, so each outcome counts.
     for (outcome, whole) in publish(parts, &by, letters).await.into_iter().zip(whole) {
-        let fate = fate_of(&outcome, whole);
+        let fate = match fate_of(&outcome, whole) {
+            // Only HTTP has no queue of its own for such letters.
+            Ok(fate) if !is_http && fate != Fate::DeadLetter => Err("no subscriber has got all of it"),
+            fate => fate,
+        };
         settled.push(fate.is_ok());
         match fate {
             Ok(fate) => parts.stats.count(fate, 1),

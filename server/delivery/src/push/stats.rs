@@ -17,7 +17,7 @@ use crate::hooks::Outcome;
 pub(super) enum Fate {
     /// The destination has taken it.
     Delivered,
-    /// It went to the dead-letter topic.
+    /// It went to the dead-letter topic or queue.
     DeadLetter,
     /// The same, but without its payload.
     DeadLetterCut,

@@ -10,11 +10,11 @@ use rookery_broker::core::{Admitted, Principal, Settings};
 use rookery_edge::local::{SESSION_EXPIRY, runner};
 use rookery_metadata::{MAX_CLIENT_ID_BYTES, Push, State};
 
-use super::Parts;
 use super::backlog::RETRY_DELAYS;
 use super::delivery::Delivery;
 use super::lanes::window;
 use super::stats::Listed;
+use super::{Parts, dead_letter_queue};
 
 /// Longest delay between two tries to connect.
 const RECONNECT_DELAY: Duration = Duration::from_secs(4);
@@ -29,6 +29,7 @@ pub(super) async fn run(parts: Arc<Parts>, push: Arc<Push>) {
     };
     if deleted {
         parts.local.end_unused_session(|| admitted(&parts, &push)).await;
+        parts.local.end_unused_session(|| dead_letter_queue::admitted(&parts, &push)).await;
     }
 }
 

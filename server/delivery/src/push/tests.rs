@@ -93,6 +93,7 @@ impl World {
             outbound: testing::to_loopback(),
             trust: Trust::System,
             ingest_log: Box::new(|_| None),
+            find_backlog: Box::new(|_| Box::pin(async { None })),
             rng: Arc::new(SystemRng),
             stats: Arc::default(),
         };

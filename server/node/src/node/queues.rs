@@ -12,6 +12,7 @@ use rookery_base::ids::{BrokerId, GroupId, LogIndex, SessionId};
 use rookery_base::topics::NamedQueue;
 use rookery_cluster::claims::Claims;
 use rookery_cluster::feeds::{BrokerQueueLimits, DiskFill, FeedsHost};
+use rookery_delivery::push::dead_letter_queue;
 use rookery_metadata::{Metadata, QueueRoom};
 use rookery_shard::{ClaimKey, QueueLimits, QueueSize, SessionTerms};
 use rookery_storage::retained::Lag;
@@ -68,7 +69,10 @@ impl FeedsHost for QueueHost {
                 SessionTerms { bytes: push.target.queue_bytes(&limits), when_full: push.target.options.when_full };
             Some((ClaimKey { broker: push.broker, client: push.client_id() }, terms))
         });
-        terms.collect()
+        let of_dead_letters = view.pushes().filter_map(|push| {
+            Some((ClaimKey { broker: push.broker, client: push.dead_letter_session()? }, dead_letter_queue::TERMS))
+        });
+        terms.chain(of_dead_letters).collect()
     }
 
     fn time(&self) -> Option<UnixMillis> {

@@ -2,17 +2,13 @@
 
 use std::sync::Arc;
 
-use bytes::BytesMut;
 use futures_util::future::join_all;
 use rookery_base::ids::CellId;
-use rookery_broker::core::Addressees;
-use rookery_broker::mqtt::codec::{Packet, PacketId, Publish, ReasonCode, Version, encode};
-use rookery_broker::{Mail, Mailbox};
 use rookery_delivery::dead_letter::open_for_push;
 use rookery_delivery::links::feature::Returned;
+use rookery_delivery::push::dead_letter_queue::{enqueue, has_kept_all};
 use rookery_query::backlogs::{SeenMessage, SendBack};
 use rookery_shard::{Backlog, ClaimKey};
-use tokio::sync::oneshot;
 
 use super::admin::Admin;
 
@@ -32,9 +28,7 @@ pub(super) async fn send_back(admin: Arc<Admin>, cell: CellId, asked: SendBack) 
     let queued: Vec<Result<bool, String>> = join_all(Vec::from_iter(returns)).await;
     // A shard acknowledges a message that a full queue drops, so the queue must have dropped none.
     let after = feeds.backlog_head(&backlog).await.flatten();
-    let has_all = after.is_some_and(|after| {
-        (after.queue, after.drops.map(|it| it.count)) == (before.queue, before.drops.map(|it| it.count))
-    });
+    let has_all = has_kept_all(&before, after.as_ref());
     let outcome = |queued| match queued {
         Ok(true) if !has_all => {
             Err("the queue that it goes to is full or has moved, so it may not have arrived".to_owned())
@@ -52,21 +46,4 @@ async fn unpack(admin: &Admin, session: &ClaimKey, letter: SeenMessage) -> Resul
     let link = state.links_of(session.broker).find(|link| link.client_id() == session.client);
     let link = link.ok_or("its push subscription or bridge was deleted")?;
     admin.features.links.send_back(link, letter).await
-}
-
-/// Returns when the session's shard has committed the message.
-async fn enqueue(worker: &Mailbox, session: &ClaimKey, message: Publish) -> Result<(), String> {
-    let to = Addressees::Clients(vec![(session.client.clone(), message.qos as u8)]);
-    let (message, mut packet) = (Publish { packet_id: Some(PacketId::MIN), ..message }, BytesMut::new());
-    encode(&Packet::Publish(Box::new(message)), Version::V5, &mut packet)
-        .map_err(|why| format!("it is invalid: {why}"))?;
-    let (tell, told) = oneshot::channel();
-    let answer = Box::new(|reason| _ = tell.send(reason));
-    worker.post(Mail::Address { broker: session.broker, to, packet: packet.freeze(), answer });
-    match told.await {
-        Ok(ReasonCode::SUCCESS) => Ok(()),
-        Ok(ReasonCode::QUOTA_EXCEEDED) => Err("the broker's queues, or a node's disk, are full".to_owned()),
-        Ok(reason) => Err(format!("it cannot be queued now: {}", reason.name())),
-        Err(_) => Err("a node has stopped, so it may have arrived".to_owned()),
-    }
 }

@@ -79,6 +79,12 @@ pub async fn update(call: Call, r: ChangeIngestRequest) -> ApiResult<ingest::Ing
     let (patch, target) = (patch(&r)?, IngestRef::parse(&r.ingest.clone().unwrap_or_default())?);
     let caller = target.change(call, "update ingest", &changes(&r, &patch)).await?;
     let old = target.find(&caller)?;
+    if patch.replicated == Some(false) && old.settings.replicated && caller.state.nodes().count() > 1 {
+        let url = format!("ingest:{}", old.name);
+        if let Some(push) = caller.state.pushes_of(old.broker).find(|push| push.target.url == url) {
+            return Err(ApiError::precondition(format!("replicated: push subscription {} relies on it", push.name)));
+        }
+    }
     let (id, patch) = (old.id, Box::new(completed(&caller, old.id, patch, &r)?));
     if r.check {
         let destination = patch.destination.as_ref().unwrap_or(&old.settings.destination);

@@ -4,12 +4,15 @@ mod settings;
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use rookery_base::ids::{BrokerId, PushId};
 use rookery_delivery::push::REJECTED;
 use rookery_delivery::push::destination::Secrets;
 use rookery_metadata::{CommandBody, Name, Push, PushChange, PushDestination, PushKind, PushPatch, PushTarget};
 use rookery_proto::admin::{self, PushSubscription, PushSubscriptionRequest, UpdatePushSubscriptionRequest};
+use rookery_query::backlogs::FindBacklog;
 use rookery_query::status::{PushProgress, PushStatus};
+use rookery_shard::{Backlog, ClaimKey};
 
 use self::settings::{KINDS, ON_OUTAGE, WHEN_FULL};
 use crate::api::audit::About;
@@ -69,7 +72,9 @@ pub async fn list(call: Call, r: admin::ListPushSubscriptionsRequest) -> ApiResu
     let broker = caller.broker(&of)?.id;
     let page = caller.page(&r.after, r.most).of_few(caller.state.pushes_of(broker), |it| it.name.as_str())?;
     let progress = progress(&caller, broker).await;
-    Ok(page.map(|push| message(&caller, push, progress(push))))
+    let mut page = page.map(|push| message(&caller, push, progress(push)));
+    join_all(Vec::from_iter(page.rows.iter_mut().map(|push| count_dead_letters(&caller, broker, push)))).await;
+    Ok(page)
 }
 
 pub async fn describe(call: Call, r: PushSubscriptionRequest) -> ApiResult<PushSubscription> {
@@ -172,7 +177,19 @@ async fn started(caller: &Caller, broker: BrokerId, name: &Name) -> ApiResult<Pu
 
 async fn shown(caller: &Caller, broker: BrokerId, name: &Name) -> ApiResult<PushSubscription> {
     let push = caller.state.find_push(broker, name)?;
-    Ok(message(caller, push, progress(caller, broker).await(push)))
+    let mut shown = message(caller, push, progress(caller, broker).await(push));
+    count_dead_letters(caller, broker, &mut shown).await;
+    Ok(shown)
+}
+
+async fn count_dead_letters(caller: &Caller, broker: BrokerId, push: &mut PushSubscription) {
+    if push.dead_letter_session.is_empty() {
+        return;
+    }
+    let session = ClaimKey { broker, client: push.dead_letter_session.as_str().into() };
+    let shard = caller.state.group_of_client(broker, &session.client);
+    let head = caller.queries.ask_leader(shard, FindBacklog(Backlog::Session(session))).await;
+    push.dead_letters = head.flatten().map_or(0, |head| head.size.messages);
 }
 
 /// What the nodes say of a subscription.
@@ -230,6 +247,8 @@ fn message(caller: &Caller, push: &Push, Seen { node, progress, all_answered }: 
         user_name,
         ca,
         certificate,
+        dead_letters: 0,
+        dead_letter_session: push.dead_letter_session().map(|id| id.to_string()).unwrap_or_default(),
         lanes: target.lanes(),
         queue_bytes: target.options.queue_bytes,
         when_full: name_of(target.options.when_full, WHEN_FULL).to_owned(),

@@ -35,7 +35,7 @@ view!(admin::PushSubscription as "PushSubscription", |it| {
     when_full,
     /// `wait` or `dead_letter`.
     on_outage,
-    /// Null: messages are sent until the destination takes them.
+    /// Null: HTTP sends rejected messages again, and other destinations keep them.
     dead_letter_topic: OrNull,
     /// How often a request may fail before its messages are dead letters; 0 unless it is HTTP.
     attempts,
@@ -51,6 +51,10 @@ view!(admin::PushSubscription as "PushSubscription", |it| {
     lag_ms,
     /// Failed requests since the destination last took messages.
     failures,
+    /// The rejected messages that it keeps.
+    dead_letters,
+    /// The client ID of the session that has them; null for HTTP.
+    dead_letter_session: OrNull,
     /// Null: none since the node has run it.
     last_delivery_on: OrNull,
     /// Null: none since the node has run it.
@@ -71,7 +75,7 @@ const URL: Field = body(
 const DEAD_LETTER_TOPIC: Field = body(
     "dead_letter_topic",
     Kind::Text,
-    "Where messages go that the destination does not take. Empty or null: they are sent until it does.",
+    "Where rejected messages go. Without it, HTTP sends them again, and other destinations keep them as dead letters.",
 );
 const HEADERS: Field = body("headers", Kind::Texts, HEADERS_DOC);
 const ATTEMPTS: Field = body(
