@@ -53,7 +53,7 @@ async fn use_all_servers(cluster: &Cluster, hub_headers: &str, stream: impl Asyn
 #[ignore = "cluster: starts a real node"]
 async fn a_reused_connection_reaches_hubs_http_and_mqtt() {
     let mut cluster = start(1).await;
-    configure(&mut cluster, &[("listeners", "serve_http = 'on'")]).await;
+    configure(&mut cluster, &[("listeners", "serve_http = 'on'\ndefault_broker = 'hello.demo'")]).await;
     json_of(&cluster, "broker anonymous hello --namespace demo --subscribe news").await;
     let hub = json_of(&cluster, "hub create chat --namespace demo").await;
     let key =
