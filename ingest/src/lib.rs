@@ -22,3 +22,4 @@ pub mod store;
 mod table;
 mod users;
 pub mod view;
+pub mod yaml;

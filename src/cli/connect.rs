@@ -195,6 +195,11 @@ impl ApiOptions {
         Self { data_dir: Some(data.to_owned()), ..Self::default() }
     }
 
+    /// As with `--dev-dir`.
+    pub(crate) fn of_dev(folder: &Path) -> Self {
+        Self { dev_dir: Some(folder.to_owned()), ..Self::default() }
+    }
+
     /// The options for one node of the `rookery dev` in this folder.
     pub(crate) fn at_dev_node(&self, grpc: &str) -> Self {
         Self {

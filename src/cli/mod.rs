@@ -73,6 +73,12 @@ enum Command {
     Broker(WithApi<broker::BrokerCommand>),
     /// Manage users: a name and a password, for any client ID.
     User(WithApi<user::UserCommand>),
+    /// Print the settings of namespaces, brokers and all that they have, as YAML for `apply`.
+    Export(commands::definitions::ExportCommand),
+    /// Check a YAML file against the cluster, and show what `apply` would change.
+    Diff(commands::definitions::DiffCommand),
+    /// Create and update resources so that they match a YAML file.
+    Apply(commands::definitions::ApplyCommand),
     /// Import the users, ACLs and bridges of another broker.
     Import(WithApi<import::ImportCommand>),
     /// Manage hubs: brokers for the SDKs of Azure Web PubSub.
@@ -186,6 +192,9 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Command::Namespace(with) => namespace::run(&Api::find(&with.api)?, with.command),
         Command::Broker(with) => broker::run(&Api::find(&with.api)?, with.command),
         Command::User(with) => user::run(&Api::find(&with.api)?, with.command),
+        Command::Export(command) => commands::definitions::export(command),
+        Command::Diff(command) => commands::definitions::diff(&command),
+        Command::Apply(command) => commands::definitions::apply(&command),
         Command::Import(with) => import::run(&with.api, with.command),
         Command::Hub(with) => hub::run(&Api::find(&with.api)?, with.command),
         Command::Client(with) => client::run(&Api::find(&with.api)?, with.command),

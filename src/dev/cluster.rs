@@ -44,11 +44,15 @@ const DEFAULT_BROKER: &str = "ROOKERY_LISTENERS_DEFAULT_BROKER";
 const NOT_INHERITED: [&str; 4] =
     ["ROOKERY_NODE_DATA_DIR", "ROOKERY_INGEST_FOLDER", "ROOKERY_CLUSTER_ADVERTISE", "ROOKERY_CLUSTER_SEEDS"];
 
-/// Runs the cluster until `stop` resolves, then stops it.
+/// Runs the cluster until `stop` resolves, then stops it. `prepare` runs when the nodes are ready, before that is printed.
 ///
 /// # Errors
 /// Why the cluster does not run. Files that were created stay for the next start.
-pub async fn run(options: DevOptions, stop: impl Future<Output = ()>) -> Result<(), DevError> {
+pub async fn run(
+    options: DevOptions,
+    prepare: impl Future<Output = Result<(), DevError>>,
+    stop: impl Future<Output = ()>,
+) -> Result<(), DevError> {
     rookery_net::pki::install_crypto();
     if let Some(nodes) = options.nodes.filter(|nodes| !(1..=MAX_NODES).contains(nodes)) {
         return Err(DevError::Count(nodes));
@@ -65,7 +69,7 @@ pub async fn run(options: DevOptions, stop: impl Future<Output = ()>) -> Result<
     tokio::pin!(stop);
     let ended = tokio::select! {
         () = &mut stop => Ok(()),
-        ended = nodes.up(&options) => ended,
+        ended = nodes.up(&options, prepare) => ended,
     };
     nodes.down().await;
     ended
@@ -82,7 +86,11 @@ struct Nodes {
 
 impl Nodes {
     /// Starts all nodes, prints how to use them, and waits until they end.
-    async fn up(&mut self, options: &DevOptions) -> Result<(), DevError> {
+    async fn up(
+        &mut self,
+        options: &DevOptions,
+        prepare: impl Future<Output = Result<(), DevError>>,
+    ) -> Result<(), DevError> {
         let orders = Orders::open(self.layout.root())?;
         let nodes = setup::prepare(&self.layout, options, &mut self.claims).await?;
         for id in 1..=nodes {
@@ -103,6 +111,7 @@ impl Nodes {
         let settled = self.settled().await?;
         let info = self.describe(settled, options).await?;
         self.layout.write_info(&info)?;
+        prepare.await?;
         print::ready(&info, &self.layout, options.json);
         self.watch(&orders, options).await
     }

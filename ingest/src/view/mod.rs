@@ -10,9 +10,9 @@ mod path;
 mod rows;
 mod times;
 mod value;
-mod yaml;
 
 use rookery_base::clock::UnixMillis;
+use rookery_metadata::MAX_VIEW_BYTES;
 
 use self::budget::Budget;
 use self::expr::Expr;
@@ -20,7 +20,19 @@ use self::path::Path;
 pub use self::rows::{Outcome, Source};
 use self::times::{ANY_FORMAT, TimeFormat, Times};
 pub use self::value::{Type, Value};
-pub use self::yaml::ViewError;
+use crate::yaml;
+pub use crate::yaml::YamlError as ViewError;
+
+/// The path of keys to the deepest expression is shorter.
+const YAML: yaml::Rules = yaml::Rules { subject: "view", max_key_bytes: 320 };
+
+fn read_yaml(text: &str) -> Result<yaml::Node, ViewError> {
+    if text.len() > MAX_VIEW_BYTES {
+        let problem = format!("the definition of a view has at most {MAX_VIEW_BYTES} bytes");
+        return Err(ViewError { line: 1, key: String::new(), problem });
+    }
+    yaml::read(text, YAML)
+}
 
 /// A view whose definition was checked.
 #[derive(Debug)]
@@ -70,7 +82,7 @@ impl View {
     /// # Errors
     /// The first mistake in it, with its line and its key.
     pub fn parse(text: &str) -> Result<Self, ViewError> {
-        let (view, mistake) = parse::view(&yaml::read(text)?)?;
+        let (view, mistake) = parse::view(&read_yaml(text)?)?;
         mistake.map_or(Ok(view), Err)
     }
 
@@ -80,7 +92,7 @@ impl View {
     /// # Errors
     /// The view cannot run.
     pub fn stored(text: &str) -> Result<Self, ViewError> {
-        Ok(parse::view(&yaml::read(text)?)?.0)
+        Ok(parse::view(&read_yaml(text)?)?.0)
     }
 
     /// Its `columns`, then its `partitions`: the order of the values in a row.

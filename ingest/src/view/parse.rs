@@ -5,8 +5,8 @@ use ring::digest;
 use super::expr::{Expr, FUNCTIONS, Function, MAX_PATTERN_BYTES, METAS};
 use super::path::{Path, Step};
 use super::times::{ANY_FORMAT, TimeFormat, UNITS, zone};
-use super::yaml::{Content, Node, ViewError};
-use super::{Column, Type, Value, View, check};
+use super::{Column, Type, Value, View, ViewError, check};
+use crate::yaml::{Content, Node};
 
 /// Longest name of a view or a column, bytes.
 const MAX_NAME_BYTES: usize = 63;

@@ -83,7 +83,7 @@ pub enum Value<'a> {
 
 impl<'a> Value<'a> {
     /// What a word without quotes means in YAML. `None`: it is a text.
-    pub(super) fn unquoted(word: &str) -> Option<Value<'static>> {
+    pub(crate) fn unquoted(word: &str) -> Option<Value<'static>> {
         match word {
             "" | "~" | "null" | "Null" | "NULL" => Some(Value::Null),
             "true" | "True" | "TRUE" => Some(Value::Boolean(true)),

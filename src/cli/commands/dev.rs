@@ -5,8 +5,10 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use rookery_webpubsub::names::{HUB_RULE, is_hub};
 
+use super::definitions::{File, apply_quietly};
 use super::serve::{control_plane, stop_signal};
 use crate::cli::Failure;
+use crate::cli::connect::ApiOptions;
 use crate::cli::output::{Output, print};
 use crate::dev::{self, DevError, DevOptions, Done, Order, PortChoice};
 
@@ -30,6 +32,9 @@ pub struct DevCommand {
     /// Also create this hub, and print its connection string for Azure Web PubSub applications.
     #[arg(long, value_name = "NAME", value_parser = hub_name)]
     hub: Option<String>,
+    /// Apply this YAML file at the start, as `rookery apply` does.
+    #[arg(long, value_name = "FILE")]
+    apply: Option<PathBuf>,
     /// table: human-readable text; json: one line of JSON.
     #[arg(long, value_enum, default_value = "table", ignore_case = true, global = true)]
     output: Output,
@@ -53,6 +58,12 @@ pub fn run(command: DevCommand) -> Result<(), Failure> {
     if let Some(action) = &command.action {
         return act(&command, action);
     }
+    let file = command.apply.as_deref().map(File::read).transpose()?;
+    let api = ApiOptions::of_dev(&command.data_dir);
+    let prepare = async {
+        let Some(file) = &file else { return Ok(()) };
+        apply_quietly(&api, file).await.map_err(|failure| DevError::Refused(failure.to_string()))
+    };
     let options = DevOptions {
         nodes: command.nodes,
         regions: command.regions.iter().map(|name| name.trim().to_owned()).collect(),
@@ -62,7 +73,7 @@ pub fn run(command: DevCommand) -> Result<(), Failure> {
         hub: command.hub,
         json: command.output == Output::Json,
     };
-    control_plane()?.block_on(async { dev::run(options, stop_signal()?).await.map_err(Failure::refused) })
+    control_plane()?.block_on(async { dev::run(options, prepare, stop_signal()?).await.map_err(Failure::refused) })
 }
 
 fn act(command: &DevCommand, action: &Action) -> Result<(), Failure> {
@@ -70,10 +81,11 @@ fn act(command: &DevCommand, action: &Action) -> Result<(), Failure> {
         || !command.regions.is_empty()
         || command.ports != PortChoice::Standard
         || command.anonymous
+        || command.apply.is_some()
         || command.hub.is_some()
     {
         return Err(Failure::usage(
-            "--anonymous, --hub, --nodes, --regions and --ports apply only when the cluster starts",
+            "--anonymous, --apply, --hub, --nodes, --regions and --ports apply only when the cluster starts",
         ));
     }
     let acting = async {

@@ -4,6 +4,7 @@ mod acl;
 mod apply;
 mod bridges;
 mod conf;
+mod definitions;
 mod dynamic;
 mod files;
 mod limits;
@@ -51,6 +52,12 @@ pub enum ImportCommand {
         /// Only show what would be imported. This needs no cluster.
         #[arg(long)]
         dry_run: bool,
+        /// Write a file for `rookery apply` instead. This needs no cluster.
+        #[arg(long, value_name = "FILE", conflicts_with_all = ["dry_run", "other_users"])]
+        to: Option<PathBuf>,
+        /// With --to: the second file, for password hashes and the secrets of bridges.
+        #[arg(long, value_name = "FILE", requires = "to")]
+        secrets: Option<PathBuf>,
     },
 }
 
@@ -91,7 +98,8 @@ pub enum OtherUsers {
 }
 
 pub fn run(options: &ApiOptions, command: ImportCommand) -> Result<(), Failure> {
-    let ImportCommand::Mosquitto { file, of, mut choices, root, other_users, dry_run } = command;
+    let ImportCommand::Mosquitto { file, of, mut choices, root, other_users, dry_run, to, secrets } = command;
+    let dry_run = dry_run || to.is_some();
     let refuse = |why: String| Failure::usage(format!("{}; nothing was imported", plain(&why)));
     let setup = Setup::new(&file, root).map_err(refuse)?;
     let name = file.file_name().unwrap_or_default().to_string_lossy();
@@ -117,6 +125,9 @@ pub fn run(options: &ApiOptions, command: ImportCommand) -> Result<(), Failure> 
             output::print(&lines.iter().fold(title.to_owned(), |all, line| format!("{all}\n  {}", plain(line))));
         }
     }
+    if let Some(to) = &to {
+        super::definitions::save(&definitions::of_plan(&plan, &of), Output::Table, Some(to), secrets.as_deref())?;
+    }
     if !dry_run {
         apply::carry_out(&Api::find(options)?, &of, &plan, other_users)?;
     }
@@ -125,6 +136,7 @@ pub fn run(options: &ApiOptions, command: ImportCommand) -> Result<(), Failure> 
         Output::Json => output::json(
             &json!({"files": files, "makes": makes, "left_out": left_out, "needs": needs, "imported": !dry_run}),
         ),
+        Output::Table if to.is_some() => output::print("the file is written; `rookery apply` imports it"),
         Output::Table if dry_run => output::print("nothing was changed"),
         Output::Table => output::print("imported"),
     }

@@ -13,6 +13,7 @@ pub(crate) mod cluster;
 pub(crate) mod config;
 pub(crate) mod console;
 pub(crate) mod credentials;
+pub(crate) mod definitions;
 pub(crate) mod dev;
 pub(crate) mod health;
 pub(crate) mod hooks;

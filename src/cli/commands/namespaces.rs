@@ -4,7 +4,7 @@ use clap::Subcommand;
 use rookery_proto::admin::namespaces_client::NamespacesClient;
 use rookery_proto::admin::{
     CreateNamespaceRequest, DeleteNamespaceRequest, DescribeNamespaceRequest, FreeNamespaceNameRequest,
-    ListNamespacesRequest, RenameNamespaceRequest,
+    ListNamespacesRequest, RenameNamespaceRequest, UpdateNamespaceRequest,
 };
 
 use crate::cli::Failure;
@@ -41,6 +41,14 @@ pub enum NamespaceCommand {
     Describe {
         /// Name or ID of the namespace.
         name: String,
+    },
+    /// Change the description of a namespace.
+    Update {
+        /// Name or ID of the namespace.
+        name: String,
+        /// A note on its purpose.
+        #[arg(long)]
+        description: String,
     },
     /// Delete a namespace that has no brokers.
     Delete {
@@ -81,6 +89,10 @@ pub fn run(api: &Api, command: NamespaceCommand) -> Result<(), Failure> {
             let message = DescribeNamespaceRequest { namespace: name };
             let found = call!(api, NamespacesClient.describe(message))?;
             output::describe(api.output, &found);
+        }
+        NamespaceCommand::Update { name, description } => {
+            let message = UpdateNamespaceRequest { namespace: name, description, request_id: request_id() };
+            output::describe(api.output, &call!(api, NamespacesClient.update(message))?);
         }
         NamespaceCommand::Delete { name, condition: Condition { unchanged_since } } => {
             let (namespace, request_id) = (name.clone(), request_id());

@@ -1,5 +1,6 @@
 //! Administration by command line, gRPC and REST.
 
+mod definitions;
 mod grpc;
 mod long_lists;
 mod messages;

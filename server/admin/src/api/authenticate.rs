@@ -22,6 +22,7 @@ const OWNER: &str = "owner of a data folder";
 pub(super) const WRONG_TOKENS: Rate = Rate { every: Duration::from_secs(1), burst: 20, wait: Duration::from_secs(5) };
 
 /// Who calls.
+#[derive(Clone)]
 pub(super) struct Identity {
     /// Without it, `key` and `person`: somebody who can read a node's data folder.
     pub token: Option<Arc<ApiToken>>,
@@ -98,6 +99,9 @@ impl Service {
     /// Who calls, and a state that confirms it. This node may not know yet that a token was created or revoked, so it asks
     /// the cluster. With `is_local`, its own copy of the metadata is enough.
     pub(super) async fn identify(&self, call: &Call, is_local: bool) -> ApiResult<(Identity, Arc<State>)> {
+        if let Some(identity) = &self.0.dry_run {
+            return Ok((identity.clone(), self.view()));
+        }
         match call.token.as_deref().filter(|token| is_ingest_bearer(token)) {
             Some(key) => self.key_holder(key, call.key.as_ref()).await,
             None => self.token_holder(call, is_local).await,

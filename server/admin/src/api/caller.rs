@@ -53,8 +53,13 @@ impl Caller {
 
     /// The same caller now, for an action that goes on answering. Fails if its API token is no longer valid.
     pub(crate) async fn again(&self, access: Access) -> ApiResult<Self> {
+        self.next_call().read(access).await
+    }
+
+    /// A further call with the same credential.
+    pub(crate) fn next_call(&self) -> Call {
         let Call { service, protocol, token, address, account, .. } = &*self.call;
-        Call { account: *account, ..Call::new(service, *protocol, token.as_deref(), *address) }.read(access).await
+        Call { account: *account, ..Call::new(service, *protocol, token.as_deref(), *address) }
     }
 
     /// Where the call comes from. The port is 0.

@@ -1,6 +1,7 @@
 //! The gRPC protocol of the API: passes request messages to actions, and converts errors to statuses.
 
 mod standard;
+mod upload;
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -15,6 +16,7 @@ use tonic::service::Routes;
 use tonic::{Code, Request, Response, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
 
+pub use self::upload::{Upload, upload};
 use super::bearer::{ADDRESS, address, bearer};
 use super::idle::IdleTimer;
 use super::{ApiError, ApiErrorKind, ApiResult, Call, Service};
@@ -55,10 +57,12 @@ pub struct GrpcService {
 /// - `-> Reply {}`: it returns nothing.
 /// - `-> Reply { rows }`: it returns a page, whose rows go into that field.
 /// - `streams { ... -> Reply as Type; }`: it returns [`Replies`]. `Type` is the name of the stream in the generated trait.
+/// - `uploads { ... }`: the action gets an [`Upload`] of requests.
 macro_rules! grpc {
     ($catalog:ident, $package:ident::$module:ident::{$service:ident, $server:ident} {
         $($method:ident($request:ident) -> $reply:ident $({ $($rows:ident)? })?;)*
-    } $(streams { $($streaming:ident($asked:ident) -> $item:ident as $stream:ident;)* })?) => {{
+    } $(streams { $($streaming:ident($asked:ident) -> $item:ident as $stream:ident;)* })?
+    $(uploads { $($uploading:ident($part:ident) -> $result:ident;)* })?) => {{
         struct Api($crate::api::Service);
 
         impl $package::$module::$service for Api {$(
@@ -66,13 +70,19 @@ macro_rules! grpc {
         )* $($(
             type $stream = $crate::api::grpc::Streamed<$package::$item>;
             grpc!(@method $streaming($package::$asked) -> $crate::api::grpc::Streamed<$package::$item>, stream, |replies| replies);
+        )*)? $($(
+            grpc!(@method $uploading(tonic::Streaming<$package::$part>) -> $package::$result, upload, |reply| reply);
         )*)?}
 
         $catalog.grpc.push($crate::api::grpc::GrpcService {
             name: $package::$module::SERVICE_NAME,
             add: |routes, service| routes.add_service(grpc!(@tuned $package::$module::$server::new(Api(service)))),
             #[cfg(test)]
-            actions: vec![$(std::any::type_name_of_val(&$method),)* $($(std::any::type_name_of_val(&$streaming),)*)?],
+            actions: vec![
+                $(std::any::type_name_of_val(&$method),)*
+                $($(std::any::type_name_of_val(&$streaming),)*)?
+                $($(std::any::type_name_of_val(&$uploading),)*)?
+            ],
         });
     }};
     // The trait requires this `where` clause. Inside a function that has it, the compiler checks all of the node's types for

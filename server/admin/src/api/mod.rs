@@ -12,6 +12,7 @@ mod call;
 mod caller;
 mod catalog;
 pub(crate) mod connections;
+mod dry_run;
 mod error;
 pub mod filters;
 pub mod grpc;

@@ -17,7 +17,7 @@ use rookery_query::Queries;
 use tokio::sync::watch;
 
 use super::audit::Refusals;
-use super::authenticate::WRONG_TOKENS;
+use super::authenticate::{Identity, WRONG_TOKENS};
 use super::health::Seen;
 use super::refused::Refused;
 use super::search::Searches;
@@ -86,12 +86,13 @@ pub(super) struct Shared {
     pub refusals: Refusals,
     pub uses: Uses,
     pub searches: Searches,
+    /// In a dry run: its only caller, whom the real service has authenticated.
+    pub dry_run: Option<Identity>,
 }
 
-impl Service {
-    /// A service with the resources in `catalog`.
+impl Shared {
     pub fn new(metadata: Metadata, tools: Tools, catalog: Catalog) -> Self {
-        Self(Arc::new(Shared {
+        Self {
             wrong_tokens: Throttle::new(WRONG_TOKENS),
             sign_ins: SignIns::new(&metadata, &tools),
             hashing: Quota::new(HASHING),
@@ -99,10 +100,18 @@ impl Service {
             refusals: Refusals::default(),
             uses: Uses::default(),
             searches: Searches::default(),
+            dry_run: None,
             metadata,
             tools,
             catalog,
-        }))
+        }
+    }
+}
+
+impl Service {
+    /// A service with the resources in `catalog`.
+    pub fn new(metadata: Metadata, tools: Tools, catalog: Catalog) -> Self {
+        Self(Arc::new(Shared::new(metadata, tools, catalog)))
     }
 
     /// What it was given.

@@ -14,6 +14,7 @@ pub mod clients;
 pub mod cluster;
 pub mod console;
 pub mod credentials;
+pub mod definitions;
 pub mod hooks;
 pub mod http;
 pub mod hubs;
@@ -48,6 +49,7 @@ pub fn catalog() -> Catalog {
     cluster::api::register(&mut catalog);
     console::api::register(&mut catalog);
     credentials::api::register(&mut catalog);
+    definitions::api::register(&mut catalog);
     hooks::api::register(&mut catalog);
     self::http::api::register(&mut catalog);
     hubs::api::register(&mut catalog);

@@ -362,6 +362,10 @@ fn every_action_is_in_rest_and_in_the_document() {
         std::any::type_name_of_val(&resources::cluster::actions::backup),
         // Callers of REST poll the list.
         std::any::type_name_of_val(&resources::changes::actions::watch),
+        // These combine other routes for the command line.
+        std::any::type_name_of_val(&resources::definitions::actions::export),
+        std::any::type_name_of_val(&resources::definitions::actions::plan),
+        std::any::type_name_of_val(&resources::definitions::actions::apply),
         // `resources::http` has these.
         std::any::type_name_of_val(&resources::messages::actions::publish),
         std::any::type_name_of_val(&resources::messages::actions::subscribe),

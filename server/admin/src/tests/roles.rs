@@ -74,6 +74,11 @@ fn one_of_each() -> Vec<Case> {
         Admin "create namespace" namespaces::actions::create, a::CreateNamespaceRequest { name, account: nobody() };
         Viewer "" namespaces::actions::list, a::ListNamespacesRequest {};
         Viewer "" namespaces::actions::describe, a::DescribeNamespaceRequest { namespace };
+        Admin "update namespace" namespaces::actions::update, a::UpdateNamespaceRequest { namespace };
+        User "" resources::definitions::actions::export, a::ExportDefinitionsRequest { namespace, broker };
+        Admin "export secrets" resources::definitions::actions::export, a::ExportDefinitionsRequest { secrets: true };
+        User "" resources::definitions::actions::plan, grpc::Upload<a::PlanDefinitionsRequest> {};
+        User "" resources::definitions::actions::apply, a::ApplyDefinitionsRequest {};
         Admin "delete namespace" namespaces::actions::delete, a::DeleteNamespaceRequest { namespace };
         Admin "rename namespace" namespaces::actions::rename, a::RenameNamespaceRequest { namespace, name };
         Admin "free namespace name" namespaces::actions::free_name, a::FreeNamespaceNameRequest { namespace, name };

@@ -17,7 +17,7 @@ fn find<'a>(state: &'a State, push: &Push) -> Result<&'a Arc<Ingest>, String> {
 }
 
 /// Checks that the ingest exists, and is as safe from the loss of a node as the queue that the messages leave.
-pub(super) fn check(state: &State, push: &Push) -> Result<(), String> {
+pub fn check(state: &State, push: &Push) -> Result<(), String> {
     let Ingest { name, settings, .. } = &**find(state, push)?;
     if !settings.replicated && state.nodes().count() > 1 {
         return Err(format!(

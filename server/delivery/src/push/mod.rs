@@ -13,7 +13,7 @@ mod delivery;
 pub mod destination;
 mod encode;
 pub mod feature;
-mod ingest;
+pub mod ingest;
 mod lanes;
 pub(crate) mod message;
 mod send;

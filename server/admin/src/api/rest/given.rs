@@ -57,6 +57,19 @@ impl Given {
         }
     }
 
+    /// Takes these `fields` from `values`, which are results of [`Kind::read`].
+    pub fn from_values(fields: &[Field], values: &serde_json::Map<String, Value>) -> Self {
+        let mut given = Self::default();
+        for field in fields {
+            let Some(value) = values.get(field.name).cloned() else { continue };
+            match field.place {
+                Place::Path => given.path.insert(field.name.to_owned(), value),
+                Place::Query | Place::Body => given.values.insert(field.name, value),
+            };
+        }
+        given
+    }
+
     /// Adds a field of the query.
     fn add(&mut self, field: &Field, text: String) -> Result<(), Failure> {
         // Shells and HTTP clients leave out what follows a `#`, so `topicAcl=#` arrives as an empty text.

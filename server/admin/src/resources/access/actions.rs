@@ -110,7 +110,7 @@ fn audit(about: About, patch: &AccessPatch) -> About {
         .setting("upgrade_hashes", patch.upgrades_hashes)
 }
 
-fn message(caller: &Caller, target: &BrokerRef) -> ApiResult<BrokerAccess> {
+pub(crate) fn message(caller: &Caller, target: &BrokerRef) -> ApiResult<BrokerAccess> {
     let (state, broker) = (&caller.state, caller.broker(target)?.id);
     let rules = state.access_rules(broker);
     let crl = |RevocationList { head, revoked }: &RevocationList| admin::Crl {

@@ -72,7 +72,7 @@ fn shown(caller: &Caller, id: AccountId) -> ApiResult<admin::Account> {
     account.ok_or_else(|| ApiError::not_found("the account was deleted meanwhile"))
 }
 
-fn message(account: &Account) -> admin::Account {
+pub(crate) fn message(account: &Account) -> admin::Account {
     admin::Account {
         id: account.id.to_string(),
         name: account.name.clone(),

@@ -1,7 +1,7 @@
 //! Actions on brokers.
 
 pub mod domains;
-mod home;
+pub(crate) mod home;
 pub mod limits;
 
 use rookery_base::ids::BrokerId;
@@ -175,7 +175,7 @@ fn seconds(lifetime: Lifetime) -> Option<u64> {
     if let Lifetime::Seconds(seconds) = lifetime { Some(seconds) } else { None }
 }
 
-fn message(caller: &Caller, id: BrokerId) -> ApiResult<admin::Broker> {
+pub(crate) fn message(caller: &Caller, id: BrokerId) -> ApiResult<admin::Broker> {
     let (state, endpoint) = (&caller.state, &caller.endpoint);
     let (namespace, broker) = broker_by_id(state, id)?;
     let (settings, hook) = (&broker.settings, state.hook_rules(id));

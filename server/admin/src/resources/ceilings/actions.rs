@@ -72,7 +72,7 @@ pub async fn update(call: Call, r: admin::UpdateCeilingsRequest) -> ApiResult<ad
     Ok(message(&now, tenant.find(&now)?))
 }
 
-fn parse_changes(texts: &HashMap<String, String>) -> ApiResult<Vec<(String, Option<u64>)>> {
+pub(crate) fn parse_changes(texts: &HashMap<String, String>) -> ApiResult<Vec<(String, Option<u64>)>> {
     let mut changes = Vec::new();
     for (name, text) in texts {
         let (name, text) = (limits::canonical_name(name), text.trim());

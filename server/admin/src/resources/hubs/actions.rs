@@ -124,7 +124,7 @@ pub async fn regenerate_key(call: Call, r: HubRequest) -> ApiResult<admin::Hub> 
 
 /// The other hubs that have this key of `hub`, by name. Only hubs of one namespace can share keys, so the caller has the
 /// same rights to all of them.
-fn sharing_key<'a>(caller: &'a Caller, hub: &Hub, secondary: bool) -> Vec<&'a Arc<Hub>> {
+pub(crate) fn sharing_key<'a>(caller: &'a Caller, hub: &Hub, secondary: bool) -> Vec<&'a Arc<Hub>> {
     let state = &caller.state;
     let text = |hub: &Hub| access_key(&caller.sealer, hub.broker, &hub.keys[usize::from(secondary)]).ok();
     let Some((own, broker)) = text(hub).zip(state.broker(hub.broker)) else { return Vec::new() };
@@ -235,7 +235,7 @@ impl HubRef {
     }
 }
 
-fn hub_in<'a>(state: &'a State, namespace: &Namespace, name: &str) -> ApiResult<&'a Arc<Hub>> {
+pub(crate) fn hub_in<'a>(state: &'a State, namespace: &Namespace, name: &str) -> ApiResult<&'a Arc<Hub>> {
     let found =
         state.hubs_named(name).find(|hub| state.broker(hub.broker).is_some_and(|it| it.namespace == namespace.id));
     found.ok_or_else(|| ApiError::not_found(format!("there is no hub {name:?} in namespace {}", namespace.name)))
@@ -283,7 +283,7 @@ fn endpoint_of(caller: &Caller, hub: &Hub) -> String {
     endpoint(&caller.state, caller.cluster.me(), hub.broker, &caller.endpoint.domain)
 }
 
-fn message(caller: &Caller, hub: &Hub, with_keys: bool) -> ApiResult<admin::Hub> {
+pub(crate) fn message(caller: &Caller, hub: &Hub, with_keys: bool) -> ApiResult<admin::Hub> {
     let ((namespace, broker), endpoint) = (broker_by_id(&caller.state, hub.broker)?, endpoint_of(caller, hub));
     let strings = with_keys.then(|| key_texts(caller, hub)).transpose()?;
     let wss = caller.state.node(caller.cluster.me()).map(|node| &node.card.addresses.wss);

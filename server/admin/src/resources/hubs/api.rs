@@ -63,6 +63,15 @@ view!(admin::HubRefusal, |it| {
 const HUB: Field = path("hub", Kind::Pattern("^[A-Za-z][A-Za-z0-9_`,.\\[\\]-]{0,127}$"), "The name of a hub.");
 const HANDLER: Field = path("handler", Kind::Name, "The name of an event handler.");
 const ANONYMOUS: Field = body("anonymous", Kind::Flag, "Whether clients may connect without a token.");
+pub const HANDLER_URL: Field =
+    required(body("url", Kind::Text, "`{hub}` and `{event}` in its path and query are replaced."));
+pub const USER_EVENTS: Field = body(
+    "user_events",
+    Kind::Texts,
+    "The user events that it gets: names, or patterns such as `chat.*`; `*` stands for all.",
+);
+pub const SYSTEM_EVENTS: Field =
+    body("system_events", Kind::Texts, "Of `connect`, `connected`, `disconnected`, `joined` and `left`.");
 
 pub fn register(catalog: &mut Catalog) {
     grpc!(catalog, admin::hubs_server::{Hubs, HubsServer} {
@@ -108,9 +117,9 @@ pub fn register(catalog: &mut Catalog) {
         /// Adds an event handler behind the others, or replaces the one with this name.
         PUT NAMESPACE_PATH "/hubs/{hub}/handlers/{handler}", setHubHandler: set_handler(HubHandlerRequest {
             namespace: NAMESPACE, hub: HUB, handler.name: HANDLER,
-            handler.url: required(body("url", Kind::Text, "`{hub}` and `{event}` in its path and query are replaced.")),
-            handler.user_events: body("user_events", Kind::Texts, "The user events that it gets: names, or patterns such as `chat.*`; `*` stands for all."),
-            handler.system_events: body("system_events", Kind::Texts, "Of `connect`, `connected`, `disconnected`, `joined` and `left`."),
+            handler.url: HANDLER_URL,
+            handler.user_events: USER_EVENTS,
+            handler.system_events: SYSTEM_EVENTS,
         });
         /// Removes an event handler.
         DELETE NAMESPACE_PATH "/hubs/{hub}/handlers/{handler}", removeHubHandler:

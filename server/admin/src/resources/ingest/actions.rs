@@ -1,6 +1,6 @@
 //! Actions on ingests and their views.
 
-mod destination;
+pub(crate) mod destination;
 pub mod keys;
 pub mod rebuild;
 mod trial;
@@ -198,7 +198,7 @@ fn output_names(Outputs { segments, parquet, views }: Outputs) -> Vec<String> {
     all.filter(|(_, is_on)| *is_on).map(|(name, _)| name.to_owned()).collect()
 }
 
-fn message(caller: &Caller, record: &Ingest) -> ingest::Ingest {
+pub(crate) fn message(caller: &Caller, record: &Ingest) -> ingest::Ingest {
     let settings = &record.settings;
     let view = |IngestView { version, text }| ingest::View {
         name: version.name,

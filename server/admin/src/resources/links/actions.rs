@@ -3,7 +3,7 @@
 mod creation;
 mod paths;
 mod rules;
-mod server;
+pub(crate) mod server;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -214,6 +214,9 @@ async fn settled(
     done: &str,
     must_wait: bool,
 ) -> ApiResult<admin::Link> {
+    if caller.is_dry_run() {
+        return Ok(without_status(caller, caller.state.find_link(broker, name)?));
+    }
     let (link, mut why) =
         (caller.state.find_link(broker, name)?, "its node or the other broker has not responded yet".to_owned());
     let wait = async {
@@ -299,6 +302,11 @@ fn described(caller: &Caller, link: &Link, seen: &Seen) -> admin::Link {
         ));
     }
     message
+}
+
+/// The link as the metadata has it. No node is asked.
+pub(crate) fn without_status(caller: &Caller, link: &Link) -> admin::Link {
+    message(caller, link, &Seen { links: Vec::new(), all_answered: false })
 }
 
 fn message(caller: &Caller, link: &Link, seen: &Seen) -> admin::Link {

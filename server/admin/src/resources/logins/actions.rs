@@ -11,9 +11,9 @@ use crate::api::parse::BrokerRef;
 use crate::api::{Access, ApiError, ApiResult, Call, Caller, broker_gone};
 
 /// The claim that is the client ID, unless the caller names another one.
-const CLIENT_CLAIM: &str = "sub";
+pub(crate) const CLIENT_CLAIM: &str = "sub";
 /// The claim with the topics, unless the caller names another one. Rookery's own tokens have it too.
-const TOPICS_CLAIM: &str = "topicAcl";
+pub(crate) const TOPICS_CLAIM: &str = "topicAcl";
 /// Only new rules need a key: later, an issuer may withdraw all its keys.
 const NO_KEY: &str =
     "the key set has no public key for EdDSA, ES256, ES384, RS256 or PS256 (RSA with 2048 to 4096 bits)";
@@ -132,7 +132,7 @@ fn login_rules(r: admin::SetLoginRequest) -> ApiResult<LoginRules> {
 }
 
 /// All is empty if the broker's clients can log in nowhere else.
-fn message(caller: &Caller, target: &BrokerRef) -> ApiResult<admin::Login> {
+pub(crate) fn message(caller: &Caller, target: &BrokerRef) -> ApiResult<admin::Login> {
     let Some(login) = caller.state.login(caller.broker(target)?.id) else { return Ok(admin::Login::default()) };
     let LoginRules { from, publish, subscribe, any_client_id, headers } = login.rules.clone();
     let topics = admin::Login { publish, subscribe, any_client_id, ..<_>::default() };

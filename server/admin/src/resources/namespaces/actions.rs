@@ -45,6 +45,18 @@ pub async fn describe(call: Call, r: admin::DescribeNamespaceRequest) -> ApiResu
     Ok(message(&caller, caller.known_namespace(&target)?))
 }
 
+pub async fn update(call: Call, r: admin::UpdateNamespaceRequest) -> ApiResult<admin::Namespace> {
+    let target = parse::namespace(&r.namespace)?;
+    let about = |it: &Caller| it.about_namespace(&target).with("description");
+    let caller = call.change(Access::ADMIN, "update namespace", &r.request_id, about).await?;
+    let description = Some(r.description);
+    let command =
+        || Ok(CommandBody::UpdateNamespace { id: caller.namespace(&target)?.id, description, max_brokers: None });
+    let (index, _) = caller.write(command).await?;
+    let now = caller.after(index).await?;
+    Ok(message(&now, now.namespace(&target)?))
+}
+
 pub async fn delete(call: Call, r: admin::DeleteNamespaceRequest) -> ApiResult<()> {
     let (call, target) = (call.if_unchanged(&r.unchanged_since)?, parse::namespace(&r.namespace)?);
     let caller =
@@ -71,7 +83,7 @@ pub async fn free_name(call: Call, r: admin::FreeNamespaceNameRequest) -> ApiRes
     caller.restrict(command).await
 }
 
-fn message(caller: &Caller, namespace: &Namespace) -> admin::Namespace {
+pub(crate) fn message(caller: &Caller, namespace: &Namespace) -> admin::Namespace {
     admin::Namespace {
         id: namespace.id.to_string(),
         account: namespace.account.to_string(),

@@ -2,7 +2,7 @@
 
 use rookery_proto::admin;
 
-use super::actions::{create, delete, describe, free_name, list, rename};
+use super::actions::{create, delete, describe, free_name, list, rename, update};
 use crate::api::Catalog;
 use crate::api::grpc::grpc;
 use crate::api::rest::fields::{DESCRIPTION, FORMER_NAME, Kind, NAMESPACE, NEW_NAME, PRESETS, body, required};
@@ -26,6 +26,7 @@ pub fn register(catalog: &mut Catalog) {
         create(CreateNamespaceRequest) -> Namespace;
         list(ListNamespacesRequest) -> ListNamespacesReply { namespaces };
         describe(DescribeNamespaceRequest) -> Namespace;
+        update(UpdateNamespaceRequest) -> Namespace;
         delete(DeleteNamespaceRequest) -> DeleteNamespaceReply {};
         rename(RenameNamespaceRequest) -> Namespace;
         free_name(FreeNamespaceNameRequest) -> FreeNameReply {};
@@ -41,6 +42,9 @@ pub fn register(catalog: &mut Catalog) {
         });
         /// Describes a namespace.
         GET NAMESPACE_PATH, describeNamespace [etag]: describe(DescribeNamespaceRequest { namespace: NAMESPACE });
+        /// Replaces the description of a namespace.
+        PUT NAMESPACE_PATH "/description", updateNamespace [etag, if_match]:
+        update(UpdateNamespaceRequest { namespace: NAMESPACE, description: required(DESCRIPTION) });
         /// Deletes a namespace that has no brokers.
         DELETE NAMESPACE_PATH, deleteNamespace [if_match]: delete(DeleteNamespaceRequest { namespace: NAMESPACE });
         /// Renames a namespace. Host names with the old name go on working until that is given up.

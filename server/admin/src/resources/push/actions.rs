@@ -8,7 +8,8 @@ use futures_util::future::join_all;
 use rookery_base::ids::{BrokerId, PushId};
 use rookery_delivery::push::REJECTED;
 use rookery_delivery::push::destination::Secrets;
-use rookery_metadata::{CommandBody, Name, Push, PushChange, PushDestination, PushKind, PushPatch, PushTarget};
+use rookery_delivery::push::ingest;
+use rookery_metadata::{CommandBody, Name, Push, PushChange, PushDestination, PushKind, PushPatch, PushTarget, State};
 use rookery_proto::admin::{self, PushSubscription, PushSubscriptionRequest, UpdatePushSubscriptionRequest};
 use rookery_query::backlogs::FindBacklog;
 use rookery_query::status::{PushProgress, PushStatus};
@@ -23,7 +24,7 @@ use crate::api::{Access, ApiError, ApiErrorKind, ApiResult, Call, Caller, Listed
 
 /// How often a request may fail before its messages are dead letters, unless the caller says otherwise. The pauses
 /// between so many attempts take three minutes.
-const ATTEMPTS: u32 = 10;
+pub(crate) const ATTEMPTS: u32 = 10;
 /// How long the creation of a subscription waits until a node runs it. Long enough for a failover, in case the
 /// chosen node has just died.
 const STARTS_WITHIN: Duration = Duration::from_secs(8);
@@ -144,10 +145,18 @@ fn with_settings(about: About, r: &UpdatePushSubscriptionRequest) -> About {
 }
 
 async fn try_destination(caller: &Caller, push: &Push) -> ApiResult<()> {
+    if caller.is_dry_run() {
+        return check_offline(&caller.state, push).map_err(ApiError::precondition);
+    }
     let refuse = |why| {
         ApiError::precondition(format!("nothing was changed, because the check of the destination failed: {why}"))
     };
     caller.cluster.try_push(push).await.map_err(refuse)
+}
+
+/// The part of the check that neither sends a request nor creates a table.
+pub(crate) fn check_offline(state: &State, push: &Push) -> Result<(), String> {
+    if push.target.destination.kind == PushKind::Ingest { ingest::check(state, push) } else { Ok(()) }
 }
 
 /// Waits until a node has subscribed. From then on, the subscription misses no message (P8).
@@ -212,6 +221,11 @@ async fn progress(caller: &Caller, broker: BrokerId) -> impl Fn(&Push) -> Seen {
             seen.map(|seen| (caller.node_name(seen.node), seen.progress.clone())).unwrap_or_default();
         Seen { node, progress, all_answered: replies.silent.is_empty() }
     }
+}
+
+/// The subscription as the metadata has it. No node is asked.
+pub(crate) fn without_status(caller: &Caller, push: &Push) -> PushSubscription {
+    message(caller, push, Seen { node: String::new(), progress: PushProgress::default(), all_answered: false })
 }
 
 fn message(caller: &Caller, push: &Push, Seen { node, progress, all_answered }: Seen) -> PushSubscription {

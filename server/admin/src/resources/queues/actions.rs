@@ -14,7 +14,7 @@ use crate::api::parse::{BrokerRef, name_in, name_of, word};
 use crate::api::{Access, ApiError, ApiErrorKind, ApiResult, Call, Caller, Listed, rfc3339};
 
 /// Bytes of a partition, unless the caller says otherwise.
-const PARTITION_BYTES: u64 = 1 << 30;
+pub(crate) const PARTITION_BYTES: u64 = 1 << 30;
 /// The policies for a full partition. `broker` stands for the broker's limit `queue_full`.
 const WHEN_FULL: &[(&str, Option<WhenFull>)] = &[
     ("broker", None),
@@ -153,7 +153,7 @@ async fn partitions(caller: &Caller, broker: BrokerId) -> Vec<SeenPartition> {
     }
 }
 
-fn message(caller: &Caller, queue: &NamedQueue, seen: &[SeenPartition]) -> Queue {
+pub(crate) fn message(caller: &Caller, queue: &NamedQueue, seen: &[SeenPartition]) -> Queue {
     let newest = |number| seen.iter().filter(|it| (it.queue, it.number) == (queue.id, number)).max_by_key(|it| it.next);
     let seen = Vec::from_iter((0..queue.partitions).filter_map(newest));
     let is_ready = seen.len() == usize::from(queue.partitions);

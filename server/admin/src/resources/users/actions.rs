@@ -151,7 +151,7 @@ fn shown(caller: &Caller, of: &BrokerRef, name: &str) -> ApiResult<admin::User> 
     found.ok_or_else(|| ApiError::not_found(format!("the broker has no user {name:?}")))
 }
 
-fn message(name: &str, User { hash, topics, .. }: &User) -> admin::User {
+pub(crate) fn message(name: &str, User { hash, topics, .. }: &User) -> admin::User {
     let algorithm = algorithm_of_hash(hash.as_deref().unwrap_or_default()).to_owned();
     let rounds = hash.as_deref().and_then(|hash| PasswordHash::parse(hash).ok()?.rounds());
     admin::User { name: name.to_owned(), algorithm, rounds, topics: topics.as_deref().map(topics_message) }

@@ -11,7 +11,7 @@ use crate::api::{ApiError, ApiResult};
 const SURVIVE: &[(&str, bool)] = &[("zone", false), ("region", true)];
 const CUT_OFF: &[(&str, bool)] = &[("stop", false), ("serve", true)];
 /// How long a home that is cut off serves unless the owner says otherwise, seconds.
-const DEFAULT_LIMIT: u64 = 24 * 3600;
+pub const DEFAULT_LIMIT: u64 = 24 * 3600;
 
 /// What a request says about a cut.
 #[derive(Clone, Copy)]

@@ -69,9 +69,7 @@ pub fn server(
         return Err(ApiError::invalid("round_robin: it needs a further URL"));
     }
     let secrets = LinkSecrets { password: r.password.clone(), key: r.key.clone() };
-    // Every server takes a client ID of 23 letters and digits.
-    let usual_id =
-        || before.map_or_else(|| format!("rookery{:016x}", sealing.link.0 as u64), |it| it.client_id.clone());
+    let usual_id = || before.map_or_else(|| generated_client_id(sealing.link), |it| it.client_id.clone());
     Ok(RemoteServer {
         url: url.to_string(),
         is_mqtt_311,
@@ -87,6 +85,11 @@ pub fn server(
             .map_err(|why| ApiError::invalid(format!("further_urls: {why}")))?,
         is_round_robin: r.round_robin,
     })
+}
+
+/// Every server takes a client ID of 23 letters and digits.
+pub fn generated_client_id(link: LinkId) -> String {
+    format!("rookery{:016x}", link.0 as u64)
 }
 
 /// Refuses an IP address to which this node may not connect, unless `allow_later` is set. Then returns whether the link
@@ -118,7 +121,7 @@ fn further_urls(first: &ServerUrl, texts: &[String]) -> Result<Vec<String>, Stri
 }
 
 /// An error does not repeat the URL, which may contain a secret.
-fn url(text: &str) -> Result<ServerUrl, String> {
+pub fn url(text: &str) -> Result<ServerUrl, String> {
     let url = text.parse::<ServerUrl>().map_err(|error| match error {
         _ if text.contains('@') => "it must not contain a user name or a password",
         ClientError::Url { problem, .. } => problem,

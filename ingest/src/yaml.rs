@@ -1,21 +1,28 @@
 //! YAML as a tree in which each node knows its line and its key.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-use rookery_metadata::MAX_VIEW_BYTES;
 use saphyr_parser::{Event, Parser, ScalarStyle, StrInput};
 
-use super::Value;
+use crate::view::Value;
 
 /// How deeply lists and mappings may be nested.
 const MAX_DEPTH: usize = 48;
-/// Longest path of keys, bytes. Each node has a copy of its path. That of the deepest expression is shorter.
-const MAX_KEY_BYTES: usize = 320;
 
-/// A mistake in the definition of a view.
+/// What a kind of file may have.
+#[derive(Clone, Copy, Debug)]
+pub struct Rules {
+    /// What errors call its content, such as `view`.
+    pub subject: &'static str,
+    /// Longest path of keys, bytes. Each node has a copy of its path.
+    pub max_key_bytes: usize,
+}
+
+/// A mistake in a file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {}{problem}", if key.is_empty() { String::new() } else { format!("{key}: ") })]
-pub struct ViewError {
+pub struct YamlError {
     /// From 1.
     pub line: usize,
     /// Such as `definition.columns[0].type`. Empty: the whole file.
@@ -26,7 +33,8 @@ pub struct ViewError {
 
 #[derive(Debug)]
 pub struct Node {
-    line: usize,
+    /// From 1.
+    pub line: usize,
     key: String,
     pub content: Content,
 }
@@ -47,8 +55,8 @@ pub enum Content {
 type Events<'a> = Parser<'a, StrInput<'a>>;
 
 /// The one document in `text`.
-pub fn read(text: &str) -> Result<Node, ViewError> {
-    document(text).map_err(|mut error| {
+pub fn read(text: &str, rules: Rules) -> Result<Node, YamlError> {
+    document(text, rules).map_err(|mut error| {
         // Text that is copied from a web page has them, and nobody sees them.
         if let Some(at) = text.lines().position(|line| line.contains('\u{a0}')) {
             let _ = write!(error.problem, "; line {} has a no-break space, which is no space to YAML", at + 1);
@@ -57,39 +65,43 @@ pub fn read(text: &str) -> Result<Node, ViewError> {
     })
 }
 
-fn document(text: &str) -> Result<Node, ViewError> {
-    let whole = |line, problem: String| ViewError { line, key: String::new(), problem };
-    if text.len() > MAX_VIEW_BYTES {
-        return Err(whole(1, format!("the definition of a view has at most {MAX_VIEW_BYTES} bytes")));
-    }
+fn document(text: &str, rules: Rules) -> Result<Node, YamlError> {
+    let whole = |line, problem: String| YamlError { line, key: String::new(), problem };
     let mut events = Parser::new_from_str(text.trim_start_matches('\u{feff}'));
     let mut root = None;
     loop {
         match next(&mut events, "")? {
-            (Event::StreamEnd, _) => return root.ok_or_else(|| whole(1, "the file has no view".into())),
+            (Event::StreamEnd, _) => return root.ok_or_else(|| whole(1, format!("the file has no {}", rules.subject))),
             (Event::StreamStart | Event::DocumentStart(_) | Event::DocumentEnd, _) => {}
-            (_, line) if root.is_some() => return Err(whole(line, "a file has only one view".into())),
-            (event, line) => root = Some(node(&mut events, event, line, String::new(), 0)?),
+            (_, line) if root.is_some() => return Err(whole(line, format!("a file has only one {}", rules.subject))),
+            (event, line) => root = Some(node(&mut events, event, line, String::new(), 0, rules)?),
         }
     }
 }
 
-fn next<'a>(events: &mut Events<'a>, key: &str) -> Result<(Event<'a>, usize), ViewError> {
+fn next<'a>(events: &mut Events<'a>, key: &str) -> Result<(Event<'a>, usize), YamlError> {
     match events.next_event() {
         Some(Ok((event, span))) => Ok((event, span.start.line())),
         Some(Err(error)) => {
             let problem = format!("this is not YAML: {}", error.info());
-            Err(ViewError { line: error.marker().line(), key: key.into(), problem })
+            Err(YamlError { line: error.marker().line(), key: key.into(), problem })
         }
         None => Ok((Event::StreamEnd, 1)),
     }
 }
 
-fn node(events: &mut Events<'_>, first: Event<'_>, line: usize, key: String, depth: usize) -> Result<Node, ViewError> {
-    let refuse = |line, key: &str, problem: &str| Err(ViewError { line, key: key.into(), problem: problem.into() });
+fn node(
+    events: &mut Events<'_>,
+    first: Event<'_>,
+    line: usize,
+    key: String,
+    depth: usize,
+    rules: Rules,
+) -> Result<Node, YamlError> {
+    let refuse = |line, key: &str, problem: &str| Err(YamlError { line, key: key.into(), problem: problem.into() });
     let content = match first {
         _ if depth > MAX_DEPTH => return refuse(line, &key, "this is nested too deeply"),
-        _ if key.len() > MAX_KEY_BYTES => return refuse(line, "", "a key is too long"),
+        _ if key.len() > rules.max_key_bytes => return refuse(line, "", "a key is too long"),
         Event::Scalar(text, style, _, None) => {
             let is_block = matches!(style, ScalarStyle::Literal | ScalarStyle::Folded);
             Content::Scalar { text: text.into_owned(), is_quoted: style != ScalarStyle::Plain, is_block }
@@ -100,13 +112,14 @@ fn node(events: &mut Events<'_>, first: Event<'_>, line: usize, key: String, dep
                 match next(events, &key)? {
                     (Event::SequenceEnd, _) => break Content::List(items),
                     (event, line) => {
-                        items.push(node(events, event, line, format!("{key}[{}]", items.len()), depth + 1)?)
+                        items.push(node(events, event, line, format!("{key}[{}]", items.len()), depth + 1, rules)?)
                     }
                 }
             }
         }
         Event::MappingStart(..) => {
             let mut members: Vec<(String, Node)> = Vec::new();
+            let mut names = BTreeSet::new();
             loop {
                 let (name, line) = match next(events, &key)? {
                     (Event::MappingEnd, _) => break Content::Map(members),
@@ -114,25 +127,31 @@ fn node(events: &mut Events<'_>, first: Event<'_>, line: usize, key: String, dep
                     (_, line) => return refuse(line, &key, "a key must be a word"),
                 };
                 let inner = if key.is_empty() { name.clone() } else { format!("{key}.{name}") };
-                if members.iter().any(|(known, _)| *known == name) {
+                if !names.insert(name.clone()) {
                     return refuse(line, &inner, "this key is there twice");
                 }
                 let (event, _) = next(events, &inner)?;
-                members.push((name, node(events, event, line, inner, depth + 1)?));
+                members.push((name, node(events, event, line, inner, depth + 1, rules)?));
             }
         }
-        _ => return refuse(line, &key, "a view has no aliases and no tags: write the value here"),
+        _ => {
+            return refuse(
+                line,
+                &key,
+                &format!("a {} has no aliases and no tags: write the value here", rules.subject),
+            );
+        }
     };
     Ok(Node { line, key, content })
 }
 
 impl Node {
-    pub fn error(&self, problem: impl Into<String>) -> ViewError {
-        ViewError { line: self.line, key: self.key.clone(), problem: problem.into() }
+    pub fn error(&self, problem: impl Into<String>) -> YamlError {
+        YamlError { line: self.line, key: self.key.clone(), problem: problem.into() }
     }
 
     /// Checks that it is a mapping with no other keys than `known`.
-    pub fn only(&self, known: &[&str]) -> Result<&Self, ViewError> {
+    pub fn only(&self, known: &[&str]) -> Result<&Self, YamlError> {
         let Content::Map(members) = &self.content else {
             return Err(self.error(format!("expected keys here: {}", known.join(", "))));
         };
@@ -147,11 +166,11 @@ impl Node {
         members.iter().find(|(known, _)| known == name).map(|(_, node)| node)
     }
 
-    pub fn need(&self, name: &str) -> Result<&Self, ViewError> {
+    pub fn need(&self, name: &str) -> Result<&Self, YamlError> {
         self.get(name).ok_or_else(|| self.error(format!("the key `{name}` is missing")))
     }
 
-    pub fn text(&self) -> Result<&str, ViewError> {
+    pub fn text(&self) -> Result<&str, YamlError> {
         match &self.content {
             Content::Scalar { text, is_block: true, .. } => Ok(text.trim_end()),
             Content::Scalar { text, .. } => Ok(text),
@@ -159,7 +178,7 @@ impl Node {
         }
     }
 
-    pub fn items(&self) -> Result<&[Self], ViewError> {
+    pub fn items(&self) -> Result<&[Self], YamlError> {
         match &self.content {
             Content::List(items) => Ok(items),
             _ => Err(self.error("expected a list")),
@@ -167,7 +186,7 @@ impl Node {
     }
 
     /// The choice that its text names, in any letter case.
-    pub fn one_of<T: Copy>(&self, choices: &[(&str, T)]) -> Result<T, ViewError> {
+    pub fn one_of<T: Copy>(&self, choices: &[(&str, T)]) -> Result<T, YamlError> {
         let text = self.text()?;
         choices.iter().find(|(name, _)| name.eq_ignore_ascii_case(text)).map(|(_, choice)| *choice).ok_or_else(|| {
             let names: Vec<&str> = choices.iter().map(|(name, _)| *name).collect();

@@ -1,0 +1,80 @@
+//! Actions on definitions. Viewers have none: definitions have whole URLs, and a plan tells whether a secret is right.
+
+use std::time::Duration;
+
+use prost::Message as _;
+use rookery_proto::admin;
+
+use super::export::Export;
+use super::plan::Plan;
+use super::reconcile::{Reconciler, Wanted};
+use crate::api::grpc::Upload;
+use crate::api::parse::non_empty;
+use crate::api::{Access, ApiError, ApiErrorKind, ApiResult, Call, Caller};
+
+/// Maximum size of the definitions in one plan or export, in bytes.
+pub(super) const MAX_BYTES: usize = 128 << 20;
+/// Time limit for a plan. The port closes a connection that has had no new call for five minutes.
+pub const PLAN_DEADLINE: Duration = Duration::from_secs(240);
+/// The memory that a plan needs for a definition besides its text, in bytes.
+const DEFINITION_OVERHEAD: usize = 512;
+
+pub async fn export(call: Call, r: admin::ExportDefinitionsRequest) -> ApiResult<admin::ExportDefinitionsReply> {
+    if !r.secrets {
+        let caller = call.read(Access::USER).await?;
+        return caller.scan(|| Export::run(&caller, &r)).await;
+    }
+    let about = |it: &Caller| {
+        it.about().setting("namespace", non_empty(r.namespace.clone())).setting("broker", non_empty(r.broker.clone()))
+    };
+    // The same role can read all secrets from a backup.
+    let caller = call.audited(Access::ADMIN.of_cluster().needed("to export secrets"), "export secrets", about).await?;
+    let reply = caller.scan(|| Export::run(&caller, &r)).await?;
+    caller.note_intent().await?;
+    Ok(reply)
+}
+
+pub async fn plan(
+    call: Call,
+    mut upload: Upload<admin::PlanDefinitionsRequest>,
+) -> ApiResult<admin::PlanDefinitionsReply> {
+    let caller = call.read(Access::USER).await?;
+    let too_large = |why: String| ApiError::new(ApiErrorKind::LimitReached, format!("{why}: split the file"));
+    let planning = async {
+        let _permit = caller.search_permit().await;
+        let mut plan = Plan::new(&caller);
+        let mut bytes = 0;
+        let mut count = 0;
+        let mut prune = false;
+        while let Some(part) = upload.message().await? {
+            bytes += part.encoded_len();
+            if bytes > MAX_BYTES {
+                return Err(too_large(format!("the definitions have more than {} MiB", MAX_BYTES >> 20)));
+            }
+            upload.hold(bytes + (count as usize + part.definitions.len()) * DEFINITION_OVERHEAD)?;
+            prune |= part.prune;
+            for definition in part.definitions {
+                plan.add(count, definition).await;
+                count += 1;
+                tokio::task::yield_now().await;
+            }
+        }
+        plan.finish(prune).await
+    };
+    let planned = tokio::time::timeout(PLAN_DEADLINE, planning).await;
+    planned.map_err(|_| too_large(format!("the check took more than {} s", PLAN_DEADLINE.as_secs())))?
+}
+
+pub async fn apply(call: Call, r: admin::ApplyDefinitionsRequest) -> ApiResult<admin::ApplyDefinitionsReply> {
+    let mut reconciler = Reconciler::new(call.read(Access::USER).await?);
+    let all = r.definitions.into_iter().map(Wanted::parse).collect::<ApiResult<Vec<_>>>()?;
+    match (&all[..], r.delete) {
+        ([one], true) => reconciler.delete(one.model, &one.path).await?,
+        ([one], false) => drop(reconciler.reconcile(one).await?),
+        ([first, ..], false) if all.iter().all(|it| it.model.spec.kind == "user" && it.parent() == first.parent()) => {
+            reconciler.import_users(first, &all).await?;
+        }
+        _ => return Err(ApiError::invalid("give one definition, or new users of one broker")),
+    }
+    Ok(reconciler.finish().await)
+}

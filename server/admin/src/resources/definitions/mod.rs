@@ -1,0 +1,20 @@
+//! Definitions: the settings of resources, for `rookery export`, `diff` and `apply`.
+//!
+//! A resource's settings are the body fields of its REST routes, and their present values come from its view. Changes go
+//! through those routes. `kinds` has what else each resource needs.
+
+pub mod actions;
+pub mod api;
+mod export;
+mod kinds;
+mod model;
+mod pem;
+mod plan;
+mod reconcile;
+mod resource;
+
+pub use model::{Model, Settings};
+pub use pem::public_parts;
+pub use resource::Spec;
+
+pub use crate::api::rest::fields::{Field, Kind};
