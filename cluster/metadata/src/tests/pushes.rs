@@ -65,7 +65,7 @@ fn their_bytes_never_change() {
     assert_eq!(variant, 37);
     assert_eq!(bytes(create(1, "a", Some("d")))[1..], [0, 1, 1, 2, b'p', b'1', 1, b'a', 1, b'u', 1, 1, b'd', 2]);
     let patch =
-        PushPatch { url: None, dead_letter_topic: Some(None), attempts: Some(3), paused: Some(true), headers: None };
+        PushPatch { url: None, dead_letter_topic: Some(None), attempts: Some(3), paused: Some(true), ..<_>::default() };
     assert_eq!(bytes(update(patch))[1..], [1, 1, 2, b'p', b'1', 0, 1, 0, 1, 3, 1, 1]);
     assert_eq!(bytes(delete())[1..], [2, 1, 2, b'p', b'1']);
     let (id, name, filter, at) = (PushId(7), name("p"), "a".to_owned(), UnixMillis(9));

@@ -70,7 +70,7 @@ impl ShardState {
 
     /// The terms of a session. `None` if it is not in this shard.
     pub fn session_terms(&self, key: &ClaimKey) -> Option<SessionTerms> {
-        let extras = self.queue(self.sessions.get(key)?.id.into())?.extras();
+        let extras = self.queue(self.sessions.get(key)?.id)?.extras();
         Some(extras.map(|it| SessionTerms { bytes: it.most_bytes, when_full: it.when_full }).unwrap_or_default())
     }
 
