@@ -23,8 +23,9 @@ pub const WHEN_FULL: &[(&str, Option<WhenFull>)] =
     &[("broker", None), ("drop_newest", Some(WhenFull::DropNewest)), ("refuse", Some(WhenFull::Refuse))];
 pub const ON_OUTAGE: &[(&str, bool)] = &[("wait", true), ("dead_letter", false)];
 
-/// Maximum size of all settings in [`texts`] together, in bytes. They must fit into one command.
+/// Maximum size of the view, the certificates and the secrets together, in bytes. They must fit into one command.
 const MAX_BYTES: usize = 36 << 10;
+const PASSWORD_BYTES: usize = 4 << 10;
 
 /// The settings of a new subscription.
 pub fn of_creation(r: Create) -> Update {
