@@ -4,7 +4,9 @@ use super::*;
 use crate::links::subscriptions::LOOKUP_ID;
 
 fn copying(rules: &[&str]) -> Topics {
-    Topics { copies_retained: true, ..topics(rules) }
+    let mut topics = topics(rules);
+    topics.copies_retained = true;
+    topics
 }
 
 /// Lets time pass until the link asks the server for its retained messages.
