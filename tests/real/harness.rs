@@ -73,11 +73,11 @@ pub async fn turn(nodes: u64) -> SemaphorePermit<'static> {
 }
 
 /// A new folder in which `rookery dev` creates a cluster with [`FEW_SHARDS`].
-pub fn folder_with_few_shards(region: &str) -> PathBuf {
+pub fn folder_with_few_shards() -> PathBuf {
     let folder = folder();
     let layout = Layout::open(&folder).expect("is made");
     let ports = Ports::choose(1, PortChoice::Auto, &mut CLAIMS.lock().expect("no holder panics")).expect("free ports");
-    layout.write_config(1, &ports, region).expect("is written");
+    layout.write_config(1, &ports, "").expect("is written");
     let settings = std::fs::read_to_string(layout.config_file(1)).expect("reads");
     let settings = settings.replace("[cluster]\n", &format!("[cluster]\nshards = {FEW_SHARDS}\n"));
     std::fs::write(layout.config_file(1), settings).expect("is written");
@@ -91,7 +91,7 @@ pub async fn three() -> Running {
 
 /// A cluster with this many nodes.
 pub async fn start(nodes: u64) -> Running {
-    start_in(Path::new(PROGRAM), &folder_with_few_shards(""), nodes).await
+    start_in(Path::new(PROGRAM), &folder_with_few_shards(), nodes).await
 }
 
 /// A cluster with this many nodes, and the default of 16 shards.
@@ -126,9 +126,7 @@ pub async fn start_several(sizes: &[u64]) -> Several {
     let mut clusters = Vec::new();
     for nodes in sizes {
         clusters.push(
-            Cluster::start(Path::new(PROGRAM), &folder_with_few_shards(""), *nodes)
-                .await
-                .expect("the cluster comes up"),
+            Cluster::start(Path::new(PROGRAM), &folder_with_few_shards(), *nodes).await.expect("the cluster comes up"),
         );
     }
     Several { clusters, _turn: turn }

@@ -100,6 +100,7 @@ async fn a_refused_file_changes_nothing_and_only_prune_deletes() {
         ("queues:\n    - name: jobs\n      filter: b", "f.yaml:8: queue demo/hello/jobs: filter is fixed"),
         ("queues: [{name: q, filter: a, replay_only: true}]", "f.yaml:6: queue demo/hello/q: "),
         ("queues: [{name: q, filter: a}, {name: Q, filter: a}]", "defined twice"),
+        ("access:\n      user_topics:\n        deny:\n        - a\n        - a/#/b", "f.yaml:10: access demo/hello: "),
         ("users: [{name: u, hash: {keep: true}}]", "no such secret to keep"),
         (&login("b", "{keep: true}"), "cannot be kept"),
         ("links: [{name: l, to_broker: other, rules: [{filter: a}]}]", "it needs broker demo/other"),
@@ -152,7 +153,7 @@ async fn a_tenant_exports_and_applies_only_what_its_token_covers() {
 #[ignore = "cluster: a further cluster for definitions"]
 async fn dev_starts_from_the_file_of_an_imported_mosquitto() {
     let _turn = turn(1).await;
-    let folder = folder_with_few_shards("");
+    let folder = folder_with_few_shards();
     let hash = hash_text("6", b"twelve bytes", digest(&SHA512, b"secrettwelve bytes").as_ref());
     // More than fit into one request.
     let passwords = String::from_iter((0..600).map(|number| format!("user-{number}:{hash}\n")));

@@ -5,9 +5,9 @@ use std::path::Path;
 
 use prost::Message as _;
 use rookery_admin::api::grpc::MAX_REQUEST_BYTES;
-use rookery_admin::resources::definitions::{Field, Model, Settings};
+use rookery_admin::resources::definitions::{Field, Kind, Model, Settings};
 use rookery_base::plain::plain;
-use rookery_ingest::yaml::{self, Node, Rules, YamlError};
+use rookery_ingest::yaml::{self, Content, Node, Rules, YamlError};
 use rookery_proto::admin::Definition;
 use rookery_telemetry::tell;
 use serde_json::Value;
@@ -41,6 +41,8 @@ struct Setting {
     name: &'static str,
     line: usize,
     has_reference: bool,
+    /// See [`parts`]. Each has its line.
+    parts: Vec<(String, usize)>,
 }
 
 impl Entry {
@@ -48,10 +50,26 @@ impl Entry {
         self.settings.iter().any(|it| it.name == setting && it.has_reference)
     }
 
-    /// The line of the setting whose name begins an error of the API, or else that of the resource.
+    /// The line of what an error of the API begins with or quotes, or else that of the resource.
     pub fn line_of(&self, error: &str) -> usize {
-        let first_word = error.split([' ', ':']).next();
-        self.settings.iter().find(|it| Some(it.name) == first_word).map_or(self.line, |it| it.line)
+        let first_word = error.split([' ', ':', '=']).next().unwrap_or_default();
+        let mut parts = self.settings.iter().flat_map(|it| &it.parts);
+        let part = parts.find(|(text, _)| text == first_word || error.contains(&format!("{text:?}")));
+        let is_named = |name: &str| name == first_word || first_word == "header" && name.ends_with("headers");
+        let setting = self.settings.iter().find(|it| is_named(it.name));
+        setting.map(|it| it.line).or(part.map(|(_, line)| *line)).unwrap_or(self.line)
+    }
+}
+
+/// The names of a setting's limits, or the texts in its lists.
+fn parts(kind: Kind, node: &Node) -> Vec<(String, usize)> {
+    match &node.content {
+        Content::Map(limits) if kind == Kind::Limits => {
+            limits.iter().map(|(name, it)| (name.clone(), it.line)).collect()
+        }
+        Content::Map(members) => members.iter().flat_map(|(_, it)| parts(kind, it)).collect(),
+        Content::List(items) => items.iter().filter_map(|it| Some((it.text().ok()?.to_owned(), it.line))).collect(),
+        Content::Scalar { .. } => Vec::new(),
     }
 }
 
@@ -161,7 +179,12 @@ impl Reader {
         entry: &mut Entry,
     ) -> Result<Option<Value>, YamlError> {
         let Some(node) = member(resource, field)? else { return Ok(None) };
-        entry.settings.push(Setting { name: field.name, line: node.line, has_reference: has_reference(node) });
+        entry.settings.push(Setting {
+            name: field.name,
+            line: node.line,
+            has_reference: has_reference(node),
+            parts: parts(field.kind, node),
+        });
         if !model.is_secret(field.name) {
             return value(field, node, &mut self.references).map(Some);
         }

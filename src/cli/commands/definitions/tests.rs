@@ -53,6 +53,20 @@ fn an_error_has_its_line_and_no_secret() {
     }
 }
 
+#[test]
+fn the_schema_has_the_fields_of_the_routes() {
+    let schema = super::schema::of_file();
+    let item =
+        |path: &[&str]| path.iter().fold(&schema, |parent, section| &parent["properties"][*section]["items"]).clone();
+    let queue = item(&["namespaces", "brokers", "queues"]);
+    assert_eq!(queue["required"], json!(["filter", "name"]));
+    assert_eq!(queue["additionalProperties"], false);
+    assert_eq!(queue["properties"]["when_full"]["default"], "broker");
+    for form in item(&["namespaces", "brokers", "users"])["properties"]["password"]["anyOf"].as_array().unwrap() {
+        assert!(schema.pointer(&form["$ref"].as_str().unwrap()[1..]).is_some(), "{form}");
+    }
+}
+
 proptest! {
     #[test]
     fn any_text_is_read_as_it_was_written(text in "[a :#\n-]{0,8}|[ -~\n\r\t]{0,12}|(?s:.{0,8})|null|~") {

@@ -26,7 +26,7 @@ namespaces:
           lines
         expiration: 30d
         limits: {packet_bytes: 2MiB, wills: off, shared_strategy: round_robin}
-        client_id_from: san_dns
+        client_id_from: SAN_DNS
         on_publish: http://$SERVER/hook
         on_publish_topics: [checked/#]
         on_publish_failure: deliver
@@ -71,6 +71,7 @@ namespaces:
           - name: bucket
             destination: s3://bucket/in/
             s3_endpoint: http://$SERVER
+            replicated: true
             s3_region: eu-west-1
             s3_access_key_id: id
             s3_secret_access_key: {file: password}
@@ -86,7 +87,7 @@ namespaces:
             queue_bytes: 8MiB
             when_full: refuse
             on_outage: wait
-          - {name: archive, filter: readings/#, url: "ingest:local", paused: true}
+          - {name: archive, filter: readings/#, url: "ingest:bucket", paused: true}
           - name: rows
             filter: readings/#
             url: postgres://rookery@$CLOSED/iot

@@ -13,10 +13,7 @@ use serde_json::{Value, json};
 
 use super::{assert_unchanged, cli, write};
 use crate::dev::Cluster;
-use crate::harness::{PROGRAM, folder_with_few_shards, free_address, in_regions, json_of, turn};
-
-/// The settings that one node cannot have.
-const NEED_MORE_NODES: [&str; 2] = ["broker.survive", "ingest.replicated"];
+use crate::harness::{PROGRAM, folder, free_address, in_regions, json_of, turn};
 
 /// Writes the files that everything.yaml refers to. Returns a key set and a revocation list.
 fn write_references(cluster: &Cluster) -> (String, String) {
@@ -55,7 +52,8 @@ fn collect(kind: &'static str, parent: &Value, found: &mut BTreeSet<String>) {
 }
 
 fn assert_has_every_setting(export: &Value) {
-    let mut found = BTreeSet::from(NEED_MORE_NODES.map(str::to_owned));
+    // It needs three regions, and has its own test.
+    let mut found = BTreeSet::from(["broker.survive".to_owned()]);
     collect("", export, &mut found);
     for Model { spec, fields, .. } in Model::all() {
         let stored = fields.iter().filter(|it| !spec.write_only.contains(&it.name));
@@ -74,10 +72,9 @@ async fn export(cluster: &Cluster) -> (String, String) {
 #[tokio::test]
 #[ignore = "cluster: two clusters with every kind of resource"]
 async fn the_export_of_every_feature_applied_to_an_empty_cluster_exports_the_same() {
-    let _turn = turn(2).await;
+    let _turn = turn(6).await;
     let start = async || {
-        let folder = folder_with_few_shards("eu");
-        Cluster::start(Path::new(PROGRAM), &folder, 1).await.expect("the cluster comes up")
+        Cluster::start_with(Path::new(PROGRAM), &folder(), 3, &["--regions", "eu"]).await.expect("the cluster comes up")
     };
     let first = start().await;
     let (keys, list) = write_references(&first);
@@ -114,6 +111,16 @@ async fn the_export_of_every_feature_applied_to_an_empty_cluster_exports_the_sam
     cli(&second, "apply all.yaml").await;
     assert_eq!(export(&second).await, (file, secrets));
 
+    let mut edited = json_of(&first, "export").await;
+    edited["namespaces"][0]["hubs"][1]["handlers"].as_array_mut().expect("has two").reverse();
+    let expected = edited.clone();
+    let ca = &mut edited["namespaces"][1]["brokers"][0]["client_ca"];
+    *ca = format!("{}\n{list}", ca.as_str().expect("is PEM")).into();
+    write(&first, "edited.json", &edited.to_string());
+    assert!(cli(&first, "apply edited.json").await.contains("uploaded_crls: [] -> "));
+    assert_unchanged(&first, "edited.json").await;
+    assert_eq!(json_of(&first, "export").await, expected);
+
     cli(&first, "apply least.yaml --prune").await;
     let pruned = cli(&first, "export --namespace demo").await;
     assert!(least.ends_with(&pruned), "settings that are left out return to their defaults: {pruned}");
@@ -122,10 +129,9 @@ async fn the_export_of_every_feature_applied_to_an_empty_cluster_exports_the_sam
 
 #[tokio::test]
 #[ignore = "long: three regions"]
-async fn settings_that_need_several_nodes_are_exported_as_they_were_applied() {
+async fn a_broker_that_survives_its_region_is_exported_as_it_was_applied() {
     let cluster = in_regions(3, "eu,us,ap").await;
-    let broker =
-        json!({"name": "b", "home": "eu", "survive": "region", "ingests": [{"name": "i", "replicated": true}]});
+    let broker = json!({"name": "b", "home": "eu", "survive": "region"});
     let file = json!({"namespaces": [{"name": "shop", "brokers": [broker]}]});
     write(&cluster, "f.json", &file.to_string());
     cli(&cluster, "apply f.json").await;
