@@ -162,9 +162,11 @@ impl ShardState {
             }
         });
         out.add(&message, taken);
+        let sessions_may_refuse = run.limits.when_full == WhenFull::Refuse
+            || self.queues.brokers.get(&run.broker).is_some_and(|extras| extras.has_refusing_session);
         for &(queue, delivery) in to {
             // A partition may have a policy of its own.
-            let may_refuse = run.limits.when_full == WhenFull::Refuse || delivery.is_shared;
+            let may_refuse = sessions_may_refuse || delivery.is_shared;
             if may_refuse || arrival == Arrival::Moved {
                 self.announce_if_full(queue, run.limits, arrival == Arrival::Moved);
             }

@@ -50,6 +50,8 @@ pub struct Drops {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct BrokerExtras {
     pub terms: BrokerTerms,
+    /// Whether a session has ever been given its own policy to refuse publishes. Saves a look at each queue otherwise.
+    pub has_refusing_session: bool,
     /// When one of them last dropped a message at a limit, and its owner.
     pub last_drop: Option<(UnixMillis, ClientId)>,
 }

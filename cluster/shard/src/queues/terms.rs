@@ -79,6 +79,9 @@ impl ShardState {
             return Outcome::Done;
         }
         let Some(id) = self.sessions.get(key).map(|session| QueueId::from(session.id)) else { return Outcome::Done };
+        if terms.when_full == Some(WhenFull::Refuse) {
+            self.queues.brokers.entry(key.broker).or_default().has_refusing_session = true;
+        }
         let reached = self.announced(id).map(|(_, limits)| limits);
         self.stop_refusing(id);
         self.queues.change(id, |queue| {
