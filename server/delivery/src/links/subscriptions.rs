@@ -175,9 +175,9 @@ impl Subscriptions {
             let filter = SubscribeFilter { retain_as_published: true, ..SubscribeFilter::new(&topic, same.qos) };
             return vec![subscribe(filter, same.id)];
         }
-        let qos = self.wanted.iter().filter(|it| matches(&it.filter, &topic)).map(|it| it.qos).max();
         let id = (self.version == Version::V5).then_some(LOOKUP_ID);
-        let begin = subscribe(SubscribeFilter::new(&topic, qos.unwrap_or_default()), id);
+        // With a higher QoS, the messages would wait in the server's queue, and could overflow it again.
+        let begin = subscribe(SubscribeFilter::new(&topic, QoS::AtMostOnce), id);
         let end =
             Unsubscribe { packet_id: packet_id.saturating_add(1), filters: vec![topic], user_properties: Vec::new() };
         vec![begin, Packet::Unsubscribe(end)]

@@ -159,7 +159,7 @@ async fn ends_with(client: &mut Client, mut wanted: Vec<(String, &str)>) {
 #[tokio::test]
 #[ignore = "interop: needs mosquitto"]
 async fn mosquitto_gets_back_what_its_last_snapshot_lacks() {
-    let (cluster, at) = (start(1).await, free_address());
+    let (mut cluster, at) = (start(1).await, free_address());
     let [settings, store, older] = ["mosquitto.conf", "mosquitto.db", "older.db"].map(|it| cluster.folder().join(it));
     let text = format!(
         "listener {} 127.0.0.1\nallow_anonymous true\nuser root\nmax_queued_messages 100\n\
@@ -173,9 +173,9 @@ async fn mosquitto_gets_back_what_its_last_snapshot_lacks() {
         listening(at).await;
         it
     };
-    let links = async |verb: &str| {
+    let links = async |cluster: &Cluster, verb: &str| {
         for link in ["new", "old"] {
-            cli(&cluster, &format!("link {verb} {link}")).await;
+            cli(cluster, &format!("link {verb} {link}")).await;
         }
     };
     let retain = async |client: &mut Client, values: &[(String, &'static str)]| {
@@ -200,7 +200,7 @@ async fn mosquitto_gets_back_what_its_last_snapshot_lacks() {
     }
     retain(&mut here, &own("1")).await;
     ends_with(&mut subscribed(there, "new/own").await, own("1")).await;
-    links("pause").await;
+    links(&cluster, "pause").await;
     assert!(server.interrupt().await);
     std::fs::copy(&store, &older).expect("is copied");
 
@@ -208,18 +208,23 @@ async fn mosquitto_gets_back_what_its_last_snapshot_lacks() {
     let mut there = subscribed(client_of(at).await, "new/own").await;
     retain(&mut client_of(at).await, &both("later", "1")).await;
     retain(&mut here, &own("")).await;
-    links("resume").await;
+    links(&cluster, "resume").await;
     ends_with(&mut here, both("later", "1").into()).await;
     ends_with(&mut there, own("")).await;
+    retain(&mut here, &[("synced".to_owned(), "1")]).await;
     shows(&cluster, "new", "backlog", 0).await;
-    links("pause").await;
+    links(&cluster, "pause").await;
     assert!(server.interrupt().await);
     std::fs::copy(&older, &store).expect("is copied");
+    // Otherwise the links may still have to finish their first copy, which restores in another way.
+    cluster.kill(1).await.expect("dies");
+    cluster.restart(1).await.expect("starts");
+    let mut here = subscribed(connect(&cluster, 1, &credentials(&cluster)[0]).await, "#").await;
 
     let _server = mosquitto().await;
     retain(&mut client_of(at).await, &fleet("2")).await;
     let mut there = subscribed(subscribed(client_of(at).await, "+/later").await, "new/own").await;
-    links("resume").await;
+    links(&cluster, "resume").await;
     ends_with(&mut here, fleet("2")).await;
     ends_with(&mut there, [own(""), both("later", "1").into()].concat()).await;
 }

@@ -160,7 +160,6 @@ impl Splice<'_> {
         lookups.on_returned(&message.topic, &message.payload);
         let own = &self.terms[Side::Local as usize];
         if own.retains
-            && !self.copy.will_restore()
             && !lookups.may_be_stored(&message.topic)
             && route.comes_from(&own.name)
             && let Some(local) = self.topics.name_there(Side::Remote, &message.topic)
