@@ -86,7 +86,7 @@ class PushTest(unittest.TestCase):
         self.name = f"t{PushTest.count}"
 
     def tearDown(self):
-        rookery("push", "delete", self.name, "--broker", "hello", "--namespace", "demo", "--yes")
+        rookery("push", "delete", self.name, "--broker", "hello", "--namespace", "demo")
         self.assertEqual([self.dead_letter() for _ in range(self.dead_letters.qsize())], [])
 
     def file(self, text):

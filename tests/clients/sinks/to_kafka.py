@@ -119,7 +119,7 @@ class ToKafka(PushTest):
             self.create(*login(mechanism))
             self.publish([mechanism])
             self.assertEqual(self.read(count)[-1].value().decode(), mechanism)
-            self.push("delete", "--yes")
+            self.push("delete")
         self.refused("offers SCRAM-SHA-512", *login("PLAIN"))
         self.refused("check its SASL", *secure)
         self.refused("TLS handshake", f"kafkas://{gateway.address}", "--ca", self.other_ca)
