@@ -17,7 +17,7 @@ account = "ACCOUNT"
 "header.If-Match" = "*"
 
 [[operations]]
-include-operation-id = ["createAccount", "createNamespace", "createBroker", "updateBroker", "issueCredentials", "revokeCredentials", "unrevokeCredentials", "listCredentials", "deleteCredentials", "listClients", "listAllClients", "traceMessages", "renameNamespace", "freeNamespaceName", "freeBrokerName", "createToken", "rotateKeys", "removeKey", "createHub", "createHubToken", "updateAccount", "setIngestView", "createIngestKey", "createJoinToken", "updateCluster", "listBacklog", "getBacklogMessage", "removeFromBacklog", "purgeBacklog", "retryDeadLetters", "createQueue", "updateQueue"]
+include-operation-id = ["createAccount", "createNamespace", "createBroker", "updateBroker", "issueCredentials", "revokeCredentials", "unrevokeCredentials", "listCredentials", "deleteCredentials", "listClients", "listAllClients", "traceMessages", "renameNamespace", "updateNamespace", "freeNamespaceName", "freeBrokerName", "createToken", "rotateKeys", "removeKey", "createHub", "createHubToken", "updateAccount", "setIngestView", "createIngestKey", "createJoinToken", "updateCluster", "listBacklog", "getBacklogMessage", "removeFromBacklog", "purgeBacklog", "retryDeadLetters", "createQueue", "updateQueue"]
 checks.positive_data_acceptance.enabled = false
 
 # They would revoke the API token of these requests, and remove or drain the node.
