@@ -49,12 +49,12 @@ pub struct ExportCommand {
     api: ApiOptions,
 }
 
-/// What to compare with which cluster.
+/// The options that `diff` and `apply` share.
 #[derive(Debug, Args)]
 struct Comparison {
     /// The YAML file, or - for standard input.
     file: PathBuf,
-    /// Also delete what the file's namespaces have, but the file does not list.
+    /// Delete resources that are in the file's namespaces but not in the file.
     #[arg(long)]
     prune: bool,
     #[command(flatten)]
@@ -116,7 +116,7 @@ pub fn apply(command: &ApplyCommand) -> Result<(), Failure> {
     if plan.count("delete") > 0 {
         command.confirmation.ask(api.output, "Deleted resources lose their credentials and messages. Apply?")?;
     }
-    if !block_on(apply::carry_out(api, &file, &plan.changes))? {
+    if !block_on(apply::make_changes(api, &file, &plan.changes))? {
         return Err(Failure::unknown("all changes were made, but those named above are not confirmed to be in effect"));
     }
     if api.output == Output::Table && !plan.changes.is_empty() {
@@ -128,7 +128,7 @@ pub fn apply(command: &ApplyCommand) -> Result<(), Failure> {
 /// Applies a file for `rookery dev`, and prints only warnings.
 pub async fn apply_quietly(api: &ApiOptions, file: &File) -> Result<(), Failure> {
     let plan = Plan::make(api, file, false).await?;
-    apply::carry_out(api, file, &plan.changes).await.map(drop)
+    apply::make_changes(api, file, &plan.changes).await.map(drop)
 }
 
 /// A resource in messages, such as `queue shop/devices/jobs`.

@@ -1,6 +1,7 @@
 //! `rookery export`, `diff` and `apply`.
 
 mod round_trip;
+mod safeguards;
 
 use std::path::Path;
 
@@ -101,6 +102,8 @@ async fn a_refused_file_changes_nothing_and_only_prune_deletes() {
         ("queues: [{name: q, filter: a, replay_only: true}]", "f.yaml:6: queue demo/hello/q: "),
         ("queues: [{name: q, filter: a}, {name: Q, filter: a}]", "defined twice"),
         ("access:\n      user_topics:\n        deny:\n        - a\n        - a/#/b", "f.yaml:10: access demo/hello: "),
+        ("client_ca: {file: /dev/zero}", "larger than 256 MiB"),
+        (&login("a", "{file: headers}, publish: []"), "allows every topic"),
         ("users: [{name: u, hash: {keep: true}}]", "no such secret to keep"),
         (&login("b", "{keep: true}"), "cannot be kept"),
         ("links: [{name: l, to_broker: other, rules: [{filter: a}]}]", "it needs broker demo/other"),
@@ -146,6 +149,13 @@ async fn a_tenant_exports_and_applies_only_what_its_token_covers() {
     let plan = cli(&cluster, &as_tenant("apply own.json --prune")).await;
     assert!(plan.contains("0 to create, 1 to update, 0 to delete"), "{plan}");
     assert!(failure(&cluster, &as_tenant("apply all.yaml"), 2).await.contains("covers one broker"));
+    for (hidden, error) in [
+        ("namespaces: [{name: shop, ceilings: {sessions: 9}}]", "covers one broker"),
+        ("accounts: [{name: default}]", "does not cover a whole account"),
+    ] {
+        write(&cluster, "hidden.yaml", hidden);
+        assert!(failure(&cluster, &as_tenant("diff hidden.yaml"), 2).await.contains(error), "{hidden}");
+    }
     failure(&cluster, &as_tenant("export --secrets secrets.yaml"), 1).await;
 }
 

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rookery_base::consensus::{Applied, BoxFuture, Consensus, GroupStatus, ProposeError};
 use rookery_base::ids::{GroupId, LogIndex, NodeId};
-use rookery_metadata::{Command, Metadata, State, apply};
+use rookery_base::quota::Permit;
+use rookery_metadata::{Command, Metadata, Push, State, apply};
 use tokio::sync::watch;
 
 use super::authenticate::Identity;
@@ -34,6 +35,20 @@ impl Caller {
 
     pub(crate) fn is_dry_run(&self) -> bool {
         self.service().0.dry_run.is_some()
+    }
+
+    /// Waits until the caller's tenant may start another dry run.
+    pub(crate) async fn dry_run_permit(&self) -> Permit {
+        self.service().0.dry_runs.take(self.quota_holder(), 1).await
+    }
+
+    /// Notes that this dry run has skipped the check of a destination.
+    pub(crate) fn defer_check(&self, push: &Push) {
+        self.service().0.deferred_checks.lock().push(push.clone());
+    }
+
+    pub(crate) fn take_deferred_checks(&self) -> Vec<Push> {
+        std::mem::take(&mut *self.service().0.deferred_checks.lock())
     }
 }
 

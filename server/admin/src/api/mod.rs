@@ -48,6 +48,7 @@ pub use page::{Listed, Page};
 pub use ports::{BackupAsked, BackupFailure, BackupPart, ClusterView, Everywhere, Readiness};
 pub use rights::Access;
 pub use serve::{Port, Protocol, serve, serve_monitoring, serve_visits};
+pub(crate) use service::GuessTarget;
 pub use service::{BrokerEndpoint, Service, Tools};
 pub use time::{from_rfc3339, rfc3339};
 pub use writer::Writer;

@@ -25,16 +25,20 @@ impl Default for Searches {
 }
 
 impl Caller {
-    /// Waits until the caller's tenant may run another search. Tokens for the whole cluster count as one more account.
+    /// Waits until the caller's tenant may run another search.
     pub(crate) async fn search_permit(&self) -> Permit {
+        self.service().0.searches.0.take(self.quota_holder(), 1).await
+    }
+
+    /// The caller's tenant. Tokens for the whole cluster count as one more account.
+    pub(super) fn quota_holder(&self) -> Holder {
         let namespace = self.grant.namespace.and_then(|id| self.state.namespace(id));
         let holder = match (namespace, self.own_scope) {
             (Some(namespace), _) => Holder::namespace(namespace.account, namespace.id),
             (None, Scope::Account(account)) => Holder::account(account),
             (None, Scope::All) => Holder::account(AccountId::default()),
         };
-        let holder = self.grant.broker.map_or(holder, |broker| holder.broker(broker));
-        self.service().0.searches.0.take(holder, 1).await
+        self.grant.broker.map_or(holder, |broker| holder.broker(broker))
     }
 
     /// Runs a long scan of [`Caller::state`]. That is a snapshot, so the scan holds no lock, and other tasks continue.

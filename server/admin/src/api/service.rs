@@ -4,15 +4,18 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rookery_base::clock::SharedClock;
 use rookery_base::consensus::ProposeError;
+use rookery_base::ids::{AccountId, BrokerId};
 use rookery_base::quota::{Limits, Quota};
+use rookery_base::rate::Rate;
 use rookery_base::rng::SharedRng;
 use rookery_edge::auth::Sealer;
 use rookery_edge::local::Local;
 use rookery_edge::outbound::Outbound;
 use rookery_edge::throttle::Throttle;
-use rookery_metadata::{Administer, CommandBody, Metadata, State};
+use rookery_metadata::{Administer, CommandBody, Metadata, Push, State};
 use rookery_query::Queries;
 use tokio::sync::watch;
 
@@ -29,6 +32,21 @@ use super::{ApiError, ApiErrorKind, ApiResult, Catalog, ClusterView, Everywhere}
 const PATIENCE: Duration = Duration::from_millis(300);
 /// New passwords that are hashed at one time. Tenants choose how long a hash takes.
 const HASHING: Limits = Limits { node: 2, ..Limits::NONE };
+/// Dry runs at one time. One can take minutes, so they do not use the quota of searches.
+const DRY_RUNS: Limits = Limits { node: 8, account: 4, namespace: 2, ..Limits::NONE };
+/// How often the secrets of one resource may be compared with other values.
+const SECRET_GUESSES: Rate = Rate { every: Duration::from_secs(60), burst: 10, wait: Duration::ZERO };
+
+/// A resource whose secrets a caller compares with values of their own.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct GuessTarget {
+    pub broker: BrokerId,
+    pub kind: &'static str,
+    /// Its path within the broker, so that renaming the broker does not reset the count.
+    pub path: Vec<String>,
+    /// Dry runs count separately, so that the check of a file cannot make its changes fail.
+    pub is_dry_run: bool,
+}
 
 /// Where clients and browsers connect.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,6 +104,10 @@ pub(super) struct Shared {
     pub refusals: Refusals,
     pub uses: Uses,
     pub searches: Searches,
+    pub secret_guesses: Throttle<GuessTarget, AccountId>,
+    pub dry_runs: Quota,
+    /// In a dry run: the push subscriptions whose destinations a real call would have checked.
+    pub deferred_checks: Mutex<Vec<Push>>,
     /// In a dry run: its only caller, whom the real service has authenticated.
     pub dry_run: Option<Identity>,
 }
@@ -100,6 +122,9 @@ impl Shared {
             refusals: Refusals::default(),
             uses: Uses::default(),
             searches: Searches::default(),
+            secret_guesses: Throttle::new(SECRET_GUESSES),
+            dry_runs: Quota::new(DRY_RUNS),
+            deferred_checks: Mutex::default(),
             dry_run: None,
             metadata,
             tools,
@@ -144,6 +169,10 @@ impl Service {
     /// The turns for hashing new passwords.
     pub(crate) fn hashing(&self) -> &Quota {
         &self.0.hashing
+    }
+
+    pub(crate) fn secret_guesses(&self) -> &Throttle<GuessTarget, AccountId> {
+        &self.0.secret_guesses
     }
 
     /// How many calls were refused because of their API token, by reason.

@@ -10,11 +10,12 @@ use rookery_telemetry::tell;
 
 use super::file::{File, MESSAGE_BYTES};
 use super::label;
+use super::plan::check_destinations;
 use crate::cli::Failure;
 use crate::cli::connect::{Api, ApiOptions};
 use crate::cli::terminal::progress;
 
-/// Fewer new users are created one by one, so that the audit log has their names.
+/// Below this number, new users are created one by one, so that the audit log has their names.
 const MIN_BATCH: usize = 10;
 const MAX_BATCH: usize = 500;
 /// Hashing one password can take half a second.
@@ -23,7 +24,10 @@ const PASSWORDS_PER_BATCH: usize = 50;
 const EXTRA_TIME: Duration = Duration::from_secs(100);
 
 /// Returns whether all changes are confirmed to be in effect.
-pub async fn carry_out(options: &ApiOptions, file: &File, changes: &[PlannedChange]) -> Result<bool, Failure> {
+pub async fn make_changes(options: &ApiOptions, file: &File, changes: &[PlannedChange]) -> Result<bool, Failure> {
+    if changes.iter().any(|it| it.kind == "push" && it.action != "delete") {
+        check_destinations(options, file).await?;
+    }
     let bar = progress("applying", Some(changes.len()));
     let mut is_confirmed = true;
     let mut done = 0;

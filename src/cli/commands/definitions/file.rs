@@ -1,6 +1,5 @@
-//! Reads a YAML file into definitions that know their lines.
+//! Reads a YAML file into definitions with line numbers.
 
-use std::io::Read as _;
 use std::path::Path;
 
 use prost::Message as _;
@@ -12,13 +11,12 @@ use rookery_proto::admin::Definition;
 use rookery_telemetry::tell;
 use serde_json::Value;
 
-use super::references::{References, read_text};
+use super::references::{References, read_limited, read_text};
 use super::values::{flag, has_reference, is_null, member, scalar, secret, value};
 use crate::cli::Failure;
-use crate::cli::table::decode;
 
 const YAML: Rules = Rules { subject: "set of definitions", max_key_bytes: 512 };
-/// Reading ends after so many errors.
+/// Reading ends after this many errors.
 const MAX_ERRORS: usize = 20;
 /// Maximum size of the definitions in one message, in bytes. The rest is for their framing.
 pub const MESSAGE_BYTES: usize = MAX_REQUEST_BYTES - (4 << 10);
@@ -50,7 +48,17 @@ impl Entry {
         self.settings.iter().any(|it| it.name == setting && it.has_reference)
     }
 
-    /// The line of what an error of the API begins with or quotes, or else that of the resource.
+    /// Whether the file certainly gives no value for this secret.
+    pub fn omits_secret(&self, secret: &str) -> bool {
+        let other_source = match (self.definition.kind.as_str(), secret) {
+            ("user", "hash") => "password",
+            ("push", "password") => "url",
+            _ => secret,
+        };
+        self.settings.iter().all(|it| it.name != secret && it.name != other_source)
+    }
+
+    /// The line of the setting that an error of the API names or quotes. By default, the line of the resource.
     pub fn line_of(&self, error: &str) -> usize {
         let first_word = error.split([' ', ':', '=']).next().unwrap_or_default();
         let mut parts = self.settings.iter().flat_map(|it| &it.parts);
@@ -77,9 +85,7 @@ impl File {
     /// Reads the file and all that it refers to. `-` is standard input.
     pub fn read(path: &Path) -> Result<Self, Failure> {
         let (name, text) = if path == Path::new("-") {
-            let mut bytes = Vec::new();
-            std::io::stdin().read_to_end(&mut bytes).map_err(Failure::usage)?;
-            ("standard input".to_owned(), decode(&bytes))
+            ("standard input".to_owned(), read_limited(std::io::stdin()))
         } else {
             (path.display().to_string(), read_text(path))
         };

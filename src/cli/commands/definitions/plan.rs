@@ -1,15 +1,17 @@
 //! Has the cluster check a file, and shows what it would change.
 
 use prost::Message as _;
-use rookery_admin::resources::definitions::actions::PLAN_DEADLINE;
+use rookery_admin::resources::definitions::actions::{CHECK_DESTINATIONS, PLAN_DEADLINE};
 use rookery_base::plain::plain;
 use rookery_proto::admin::definitions_client::DefinitionsClient;
 use rookery_proto::admin::{
     DefinitionProblem, PlanDefinitionsReply, PlanDefinitionsRequest, PlannedChange, SettingChange,
 };
 use serde_json::{Value, json};
+use tonic::Request;
+use tonic::metadata::MetadataValue;
 
-use super::file::{File, MESSAGE_BYTES};
+use super::file::{Entry, File, MESSAGE_BYTES};
 use super::label;
 use crate::cli::Failure;
 use crate::cli::connect::{Api, ApiOptions};
@@ -17,9 +19,9 @@ use crate::cli::output::{self, Output};
 use crate::cli::pages::MAX_REPLY_BYTES;
 use crate::cli::terminal::progress;
 
-/// Most definitions in one message.
+/// Maximum number of definitions in one message.
 const PER_MESSAGE: usize = 500;
-/// How many unlisted resources people are shown.
+/// Maximum number of unlisted resources in the text output.
 const SHOWN_UNLISTED: usize = 10;
 
 pub struct Plan {
@@ -29,33 +31,16 @@ pub struct Plan {
 
 impl Plan {
     pub async fn make(options: &ApiOptions, file: &File, prune: bool) -> Result<Self, Failure> {
-        let api = Api::find(options)?.waiting(PLAN_DEADLINE);
-        let spinner = progress("checking the file", None);
-        let reply = api.call_async(true, |via| async move {
-            let mut client = DefinitionsClient::new(via).max_decoding_message_size(MAX_REPLY_BYTES);
-            client.plan(futures_util::stream::iter(messages(file, prune))).await
-        });
-        let PlanDefinitionsReply { mut changes, problems, unlisted } = reply.await?;
-        drop(spinner);
-        let mut indexes = changes.iter().map(|it| it.index).chain(problems.iter().map(|it| it.index));
-        if indexes.any(|index| index as usize >= file.entries.len()) {
-            return Err(Failure::refused("the server's plan does not fit the file"));
-        }
-        if !problems.is_empty() {
-            let located = |DefinitionProblem { index, message }| {
-                let entry = &file.entries[index as usize];
-                (
-                    entry.line_of(&message),
-                    format!("{}: {message}", label(&entry.definition.kind, &entry.definition.path)),
-                )
-            };
-            return Err(file.refuse(problems.into_iter().map(located).collect()));
-        }
+        let entries = Vec::from_iter(&file.entries);
+        let Self { mut changes, unlisted } = request_plan(options, file, &entries, Check::File { prune }).await?;
         for change in &mut changes {
+            let entry = entries[change.index as usize];
             for setting in &mut change.settings {
+                if setting.after.is_empty() && entry.omits_secret(&setting.name) {
+                    setting.after = Value::Null.to_string();
+                }
                 // Any text that is kept out of the file may be a secret, such as a URL with a key.
-                if file.entries[change.index as usize].has_reference(setting.name.split('.').next().unwrap_or_default())
-                {
+                if entry.has_reference(setting.name.split('.').next().unwrap_or_default()) {
                     setting.before.clear();
                     setting.after.clear();
                 }
@@ -80,7 +65,11 @@ impl Plan {
         for PlannedChange { action, kind, path, settings, .. } in &self.changes {
             lines.push(format!("{} {}", plain(action), label(kind, path)));
             for SettingChange { name, before, after } in settings {
-                let values = if after.is_empty() { "(not shown)".to_owned() } else { format!("{before} -> {after}") };
+                let values = match (before.as_str(), after.as_str()) {
+                    (_, "") => "(not shown)".to_owned(),
+                    ("", _) => "(removed)".to_owned(),
+                    _ => format!("{before} -> {after}"),
+                };
                 lines.push(plain(&format!("    {name}: {values}")).into_owned());
             }
         }
@@ -103,6 +92,7 @@ impl Plan {
     fn json(&self) -> Value {
         let setting = |it: &SettingChange| match [&it.before, &it.after].map(|text| text.parse::<Value>()) {
             [Ok(before), Ok(after)] => json!({"name": it.name, "before": before, "after": after}),
+            [Err(_), Ok(after)] => json!({"name": it.name, "after": after}),
             _ => json!({"name": it.name}),
         };
         let changes = self.changes.iter().map(|it| {
@@ -114,10 +104,52 @@ impl Plan {
     }
 }
 
-fn messages(file: &File, prune: bool) -> Vec<PlanDefinitionsRequest> {
+/// Has a node connect to the destinations of new and changed push subscriptions. This can create tables and topics.
+pub async fn check_destinations(options: &ApiOptions, file: &File) -> Result<(), Failure> {
+    // No subscription depends on users, and hashing their passwords again would be slow.
+    let entries = Vec::from_iter(file.entries.iter().filter(|it| it.definition.kind != "user"));
+    request_plan(options, file, &entries, Check::Destinations).await.map(drop)
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Check {
+    File { prune: bool },
+    Destinations,
+}
+
+async fn request_plan(options: &ApiOptions, file: &File, entries: &[&Entry], check: Check) -> Result<Plan, Failure> {
+    let api = Api::find(options)?.waiting(PLAN_DEADLINE);
+    let spinner =
+        progress(if check == Check::Destinations { "checking destinations" } else { "checking the file" }, None);
+    let reply = api.call_async(true, |via| async move {
+        let mut client = DefinitionsClient::new(via).max_decoding_message_size(MAX_REPLY_BYTES);
+        let mut request =
+            Request::new(futures_util::stream::iter(messages(entries, check == Check::File { prune: true })));
+        if check == Check::Destinations {
+            request.metadata_mut().insert(CHECK_DESTINATIONS, MetadataValue::from_static("true"));
+        }
+        client.plan(request).await
+    });
+    let PlanDefinitionsReply { changes, problems, unlisted } = reply.await?;
+    drop(spinner);
+    let mut indexes = changes.iter().map(|it| it.index).chain(problems.iter().map(|it| it.index));
+    if indexes.any(|index| index as usize >= entries.len()) {
+        return Err(Failure::refused("the server's plan does not match the file"));
+    }
+    if !problems.is_empty() {
+        let located = |DefinitionProblem { index, message }| {
+            let entry = entries[index as usize];
+            (entry.line_of(&message), format!("{}: {message}", label(&entry.definition.kind, &entry.definition.path)))
+        };
+        return Err(file.refuse(problems.into_iter().map(located).collect()));
+    }
+    Ok(Plan { changes, unlisted })
+}
+
+fn messages(entries: &[&Entry], prune: bool) -> Vec<PlanDefinitionsRequest> {
     let mut messages: Vec<PlanDefinitionsRequest> = Vec::new();
     let mut bytes = 0;
-    for definition in file.entries.iter().map(|it| it.definition.clone()) {
+    for definition in entries.iter().map(|it| it.definition.clone()) {
         bytes += definition.encoded_len();
         match messages.last_mut() {
             Some(last) if bytes <= MESSAGE_BYTES && last.definitions.len() < PER_MESSAGE => {

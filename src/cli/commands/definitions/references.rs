@@ -1,6 +1,7 @@
 //! Reads the texts that a file refers to. No error repeats one, because it may be a secret.
 
 use std::collections::HashMap;
+use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use rookery_base::text::tidy_pem;
@@ -10,6 +11,8 @@ use super::values::scalar;
 use crate::cli::table::decode;
 
 const SECRETS: Rules = Rules { subject: "mapping of secrets", max_key_bytes: 1024 };
+/// Maximum size of a file, in bytes.
+const MAX_FILE_BYTES: u64 = 256 << 20;
 
 pub struct References {
     /// Where relative paths begin.
@@ -65,5 +68,14 @@ fn variable(name: &str) -> Result<String, String> {
 }
 
 pub fn read_text(path: &Path) -> Result<String, String> {
-    decode(&std::fs::read(path).map_err(|error| error.to_string())?)
+    read_limited(std::fs::File::open(path).map_err(|error| error.to_string())?)
+}
+
+pub fn read_limited(source: impl Read) -> Result<String, String> {
+    let mut bytes = Vec::new();
+    source.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes).map_err(|error| error.to_string())?;
+    if bytes.len() as u64 > MAX_FILE_BYTES {
+        return Err(format!("it is larger than {} MiB", MAX_FILE_BYTES >> 20));
+    }
+    decode(&bytes)
 }

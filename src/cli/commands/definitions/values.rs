@@ -1,4 +1,4 @@
-//! Reads the value of a setting. Its field decides the type, so `no`, `007` and `5.0` stay texts where a text is due.
+//! Reads the value of a setting. Its field decides the type, so `no`, `007` and `5.0` stay strings in a text field.
 
 use std::collections::HashMap;
 

@@ -27,7 +27,7 @@ pub fn save(
     to: Option<&Path>,
     secrets: Option<&Path>,
 ) -> Result<(), Failure> {
-    let secrets_file = secrets.map(|path| seen_from(to, path)).transpose()?;
+    let secrets_file = secrets.map(|path| reference_path(to, path)).transpose()?;
     let mut writer = Writer { children: HashMap::new(), secrets_file, secrets: Vec::new() };
     for definition in definitions {
         let model = Model::of(&definition.kind).ok_or_else(|| too_new(&definition.kind))?;
@@ -56,7 +56,7 @@ pub fn save(
 }
 
 /// The path by which `file` refers to `secrets`.
-fn seen_from(file: Option<&Path>, secrets: &Path) -> Result<String, Failure> {
+fn reference_path(file: Option<&Path>, secrets: &Path) -> Result<String, Failure> {
     let Some(file) = file else { return Ok(secrets.display().to_string()) };
     let file = absolute(file).map_err(Failure::usage)?;
     let secrets = absolute(secrets).map_err(Failure::usage)?;

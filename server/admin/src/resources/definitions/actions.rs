@@ -1,10 +1,11 @@
-//! Actions on definitions. Viewers have none: definitions have whole URLs, and a plan tells whether a secret is right.
+//! Actions on definitions. Viewers may not call them, because URLs can contain keys and a plan compares secrets.
 
 use std::time::Duration;
 
 use prost::Message as _;
 use rookery_proto::admin;
 
+use super::destinations;
 use super::export::Export;
 use super::plan::Plan;
 use super::reconcile::{Reconciler, Wanted};
@@ -18,6 +19,10 @@ pub(super) const MAX_BYTES: usize = 128 << 20;
 pub const PLAN_DEADLINE: Duration = Duration::from_secs(240);
 /// The memory that a plan needs for a definition besides its text, in bytes.
 const DEFINITION_OVERHEAD: usize = 512;
+/// Maximum number of definitions in one call of `apply`.
+const MAX_BATCH: usize = 1000;
+/// With this gRPC header set to `true`, a plan without problems also checks the destinations of push subscriptions.
+pub const CHECK_DESTINATIONS: &str = "rookery-check-destinations";
 
 pub async fn export(call: Call, r: admin::ExportDefinitionsRequest) -> ApiResult<admin::ExportDefinitionsReply> {
     if !r.secrets {
@@ -40,9 +45,12 @@ pub async fn plan(
 ) -> ApiResult<admin::PlanDefinitionsReply> {
     let caller = call.read(Access::USER).await?;
     let too_large = |why: String| ApiError::new(ApiErrorKind::LimitReached, format!("{why}: split the file"));
+    let deadline = tokio::time::Instant::now() + PLAN_DEADLINE;
+    let permit = tokio::time::timeout(PLAN_DEADLINE / 2, caller.dry_run_permit()).await;
+    let busy = "the node is checking too many other files: try again later";
+    let _permit = permit.map_err(|_| ApiError::new(ApiErrorKind::LimitReached, busy))?;
+    let mut plan = Plan::new(&caller);
     let planning = async {
-        let _permit = caller.search_permit().await;
-        let mut plan = Plan::new(&caller);
         let mut bytes = 0;
         let mut count = 0;
         let mut prune = false;
@@ -59,22 +67,32 @@ pub async fn plan(
                 tokio::task::yield_now().await;
             }
         }
-        plan.finish(prune).await
+        let mut reply = plan.finish(prune).await?;
+        if reply.problems.is_empty() && upload.has_option(CHECK_DESTINATIONS) {
+            reply.problems = destinations::check(&caller, std::mem::take(&mut plan.destinations)).await?;
+        }
+        Ok(reply)
     };
-    let planned = tokio::time::timeout(PLAN_DEADLINE, planning).await;
+    let planned = tokio::time::timeout_at(deadline, planning).await;
+    plan.record_guesses().await?;
     planned.map_err(|_| too_large(format!("the check took more than {} s", PLAN_DEADLINE.as_secs())))?
 }
 
 pub async fn apply(call: Call, r: admin::ApplyDefinitionsRequest) -> ApiResult<admin::ApplyDefinitionsReply> {
     let mut reconciler = Reconciler::new(call.read(Access::USER).await?);
-    let all = r.definitions.into_iter().map(Wanted::parse).collect::<ApiResult<Vec<_>>>()?;
-    match (&all[..], r.delete) {
-        ([one], true) => reconciler.delete(one.model, &one.path).await?,
-        ([one], false) => drop(reconciler.reconcile(one).await?),
-        ([first, ..], false) if all.iter().all(|it| it.model.spec.kind == "user" && it.parent() == first.parent()) => {
-            reconciler.import_users(first, &all).await?;
-        }
-        _ => return Err(ApiError::invalid("give one definition, or new users of one broker")),
+    if r.definitions.len() > MAX_BATCH {
+        return Err(ApiError::invalid(format!("give at most {MAX_BATCH} definitions in one call")));
     }
+    let all = r.definitions.into_iter().map(Wanted::parse).collect::<ApiResult<Vec<_>>>()?;
+    let result = match (&all[..], r.delete) {
+        ([one], true) => reconciler.delete(one.model, &one.path).await,
+        ([one], false) => reconciler.reconcile(one).await.map(drop),
+        ([first, ..], false) if all.iter().all(|it| it.model.spec.kind == "user" && it.parent() == first.parent()) => {
+            reconciler.import_users(first, &all).await
+        }
+        _ => Err(ApiError::invalid("give one definition, or new users of one broker")),
+    };
+    reconciler.guesses.record().await?;
+    result?;
     Ok(reconciler.finish().await)
 }

@@ -42,7 +42,7 @@ pub const ALL: &[&dyn Resource] = &[
     &brokers::Domains,
 ];
 
-const PAUSED: Field = body("paused", Kind::Flag, "Whether its messages wait.");
+const PAUSED: Field = body("paused", Kind::Flag, "Whether delivery is paused. Messages are queued meanwhile.");
 
 /// A setting that is a text; empty if it is not given.
 fn text<'a>(settings: &'a Settings, name: &str) -> &'a str {

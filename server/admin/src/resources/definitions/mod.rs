@@ -1,11 +1,13 @@
 //! Definitions: the settings of resources, for `rookery export`, `diff` and `apply`.
 //!
 //! A resource's settings are the body fields of its REST routes, and their present values come from its view. Changes go
-//! through those routes. `kinds` has what else each resource needs.
+//! through those routes. `kinds` has the rules that are specific to each kind of resource.
 
 pub mod actions;
 pub mod api;
+mod destinations;
 mod export;
+mod guesses;
 mod kinds;
 mod model;
 mod pem;

@@ -115,7 +115,7 @@ impl Model {
         settings
     }
 
-    /// The same for all spellings of a path.
+    /// A key that is equal for all spellings of a path.
     pub(super) fn address(&self, path: &[String]) -> Address {
         let mut path = path.to_vec();
         path.iter_mut()
@@ -143,7 +143,7 @@ impl Model {
         Ok(Some(settings))
     }
 
-    /// The paths of those in `parent`. One without a name counts only if a setting differs from its default.
+    /// The paths of the resources in `parent`. An unnamed one counts only if a setting differs from its default.
     pub(super) fn paths(&self, parent: Place<'_>) -> ApiResult<Vec<Vec<String>>> {
         if !self.is_named() {
             let exists = self.read(parent)?.is_some_and(|settings| !self.without_defaults(settings).is_empty());

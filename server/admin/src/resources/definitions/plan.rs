@@ -6,12 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use rookery_proto::admin::{Definition, DefinitionProblem, PlanDefinitionsReply, PlannedChange, SettingChange};
 use serde_json::Value;
 
+use super::destinations::Destination;
 use super::reconcile::{Outcome, Reconciler, Wanted};
 use super::resource::Address;
 use super::{Model, Settings};
 use crate::api::{ApiError, ApiResult, Caller};
 
-/// The check ends after so many problems.
+/// The check ends after this many problems.
 const MAX_PROBLEMS: usize = 20;
 
 /// A resource that has a definition.
@@ -27,13 +28,15 @@ pub struct Plan {
     listed: BTreeMap<Address, Listed>,
     /// Resources that must stay, each with a definition that needs it.
     needed: BTreeMap<Address, u32>,
+    pub destinations: Vec<Destination>,
     reply: PlanDefinitionsReply,
 }
 
 impl Plan {
     pub fn new(caller: &Caller) -> Self {
         Self {
-            dry_run: Reconciler::new(caller.dry_run()),
+            dry_run: Reconciler::dry_run(caller),
+            destinations: Vec::new(),
             listed: BTreeMap::new(),
             needed: BTreeMap::new(),
             reply: PlanDefinitionsReply::default(),
@@ -70,6 +73,12 @@ impl Plan {
         let outcome = self.dry_run.reconcile(&wanted).await;
         let exists = outcome.is_ok() || matches!(model.read(self.dry_run.at(path)), Ok(Some(_)));
         self.listed.insert(address, Listed { index, is_partial: wanted.is_partial, exists });
+        let at = self.dry_run.at(path);
+        for push in at.caller.take_deferred_checks() {
+            if matches!(outcome, Ok(Outcome::Created | Outcome::Updated { .. })) {
+                self.destinations.push(Destination { index, broker: at.broker_ref()?, push });
+            }
+        }
         match outcome? {
             Outcome::Unchanged => {}
             Outcome::Created => self.reply.changes.push(change("create", model, path.clone(), index)),
@@ -82,25 +91,37 @@ impl Plan {
         Ok(())
     }
 
-    pub async fn finish(mut self, prune: bool) -> ApiResult<PlanDefinitionsReply> {
+    pub async fn record_guesses(&self) -> ApiResult<()> {
+        self.dry_run.guesses.record().await
+    }
+
+    pub async fn finish(&mut self, prune: bool) -> ApiResult<PlanDefinitionsReply> {
         if !self.reply.problems.is_empty() {
-            return Ok(self.reply);
+            return Ok(std::mem::take(&mut self.reply));
         }
-        for (model, deletion) in rookery_base::blocking::run_blocking(|| self.unlisted())? {
+        for (model, mut deletion) in rookery_base::blocking::run_blocking(|| self.unlisted())? {
             if !prune {
                 self.reply.unlisted.push(deletion);
                 continue;
             }
             let what = format!("{} {}", deletion.kind, deletion.path.join("/"));
+            let is_reset = model.spec.delete.is_empty();
+            let before = if is_reset { model.read(self.dry_run.at(&deletion.path))? } else { None };
             if let Some(&index) = self.needed.get(&model.address(&deletion.path)) {
                 self.refuse(index, format!("it needs {what}, which is not in the file and would be pruned"));
             } else if let Err(error) = self.dry_run.delete(model, &deletion.path).await {
                 self.refuse(deletion.index, format!("{what} cannot be pruned: {error}"));
             }
+            // The defaults may allow more, so the plan shows them.
+            if let Some(before) = before
+                && let Some(after) = model.read(self.dry_run.at(&deletion.path))?
+            {
+                deletion.settings = differences(model, &before, &after);
+            }
             self.reply.changes.push(deletion);
             tokio::task::yield_now().await;
         }
-        Ok(self.reply)
+        Ok(std::mem::take(&mut self.reply))
     }
 
     /// The deletions of the children that have no definition, in the reverse order of creation.

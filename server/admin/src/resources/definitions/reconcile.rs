@@ -1,8 +1,9 @@
-//! Brings one resource to its definition. A plan runs the same code as a dry run.
+//! Makes one resource match its definition. A plan runs the same code as a dry run.
 
 use rookery_proto::admin;
 use serde_json::{Value, json};
 
+use super::guesses::Guesses;
 use super::model::{body_fields, route, tidy};
 use super::pem::remove_private_keys;
 use super::resource::{Edit, Place, Request};
@@ -29,6 +30,9 @@ impl Wanted {
         if kind != "user" && path.iter().any(|name| name.trim() != name) {
             return Err(ApiError::invalid("a name cannot begin or end with a space"));
         }
+        if partial && kind != "namespace" {
+            return Err(ApiError::invalid("only a namespace can be partial"));
+        }
         if let Some(name) = kept.iter().find(|name| !model.is_secret(name)) {
             return Err(ApiError::invalid("only a secret can be kept").in_field(name));
         }
@@ -52,6 +56,20 @@ impl Wanted {
         Ok(Self { model, path, is_partial: partial, settings, kept })
     }
 
+    /// The setting under which a secret is stored.
+    fn stored_name<'a>(&self, secret: &'a str) -> &'a str {
+        if self.model.spec.kind == "user" { "hash" } else { secret }
+    }
+
+    /// Whether `current` has a secret that this definition does not keep.
+    fn compares_secret(&self, current: &Settings) -> bool {
+        current.iter().any(|(name, value)| {
+            self.model.is_secret(name)
+                && is_set(value)
+                && !self.kept.iter().any(|it| self.stored_name(it) == name.as_str())
+        })
+    }
+
     pub fn parent(&self) -> &[String] {
         &self.path[..self.path.len() - usize::from(self.model.is_named())]
     }
@@ -68,11 +86,18 @@ pub struct Reconciler {
     caller: Caller,
     reply: admin::ApplyDefinitionsReply,
     has_called: bool,
+    pub guesses: Guesses,
 }
 
 impl Reconciler {
     pub fn new(caller: Caller) -> Self {
-        Self { caller, reply: admin::ApplyDefinitionsReply::default(), has_called: false }
+        let guesses = Guesses::new(caller.clone());
+        Self { caller, reply: admin::ApplyDefinitionsReply::default(), has_called: false, guesses }
+    }
+
+    /// Changes only a copy of the metadata.
+    pub fn dry_run(caller: &Caller) -> Self {
+        Self { caller: caller.dry_run(), ..Self::new(caller.clone()) }
     }
 
     pub fn at<'a>(&'a self, path: &'a [String]) -> Place<'a> {
@@ -81,7 +106,28 @@ impl Reconciler {
 
     pub async fn reconcile(&mut self, wanted: &Wanted) -> ApiResult<Outcome> {
         let current = wanted.model.read(self.at(&wanted.path))?;
-        let given = self.given(wanted, current.as_ref()).await?;
+        let is_guess = self.count_guess(wanted, current.as_ref())?;
+        let outcome = self.create_or_update(wanted, current).await?;
+        let changes_secret = matches!(&outcome, Outcome::Updated { before, after }
+            if wanted.model.spec.secrets.iter().any(|name| before.get(*name) != after.get(*name)));
+        // A real change replaces the secret, and has its own audit record.
+        if is_guess && !(changes_secret && self.caller.is_dry_run()) {
+            self.guesses.forgive_last();
+        }
+        Ok(outcome)
+    }
+
+    /// Returns whether the definition is compared with a stored secret.
+    fn count_guess(&mut self, wanted: &Wanted, current: Option<&Settings>) -> ApiResult<bool> {
+        let is_guess = current.is_some_and(|it| wanted.compares_secret(it));
+        if is_guess {
+            self.guesses.count(wanted.model, Place { caller: &self.caller, path: &wanted.path })?;
+        }
+        Ok(is_guess)
+    }
+
+    async fn create_or_update(&mut self, wanted: &Wanted, current: Option<Settings>) -> ApiResult<Outcome> {
+        let given = self.desired_settings(wanted, current.as_ref()).await?;
         let Some(before) = current else {
             return self.create(wanted, given).await.map(|()| Outcome::Created);
         };
@@ -112,7 +158,9 @@ impl Reconciler {
     pub async fn import_users(&mut self, first: &Wanted, all: &[Wanted]) -> ApiResult<()> {
         let mut users = Vec::new();
         for wanted in all {
-            let mut user = self.given(wanted, None).await?;
+            let current = wanted.model.read(self.at(&wanted.path))?;
+            self.count_guess(wanted, current.as_ref())?;
+            let mut user = self.desired_settings(wanted, None).await?;
             user.insert("name".to_owned(), self.at(&wanted.path).name().into());
             users.push(user);
         }
@@ -129,18 +177,18 @@ impl Reconciler {
 
     fn existing(&self, wanted: &Wanted) -> ApiResult<Settings> {
         let lost =
-            || ApiError::invalid("it is not found under this name after the change: write the name as an export does");
+            || ApiError::invalid("the cluster stores this name in another form: write it as `rookery export` does");
         wanted.model.read(self.at(&wanted.path))?.ok_or_else(lost)
     }
 
     /// The normalized settings of a definition, with the secrets that it keeps.
-    async fn given(&self, wanted: &Wanted, current: Option<&Settings>) -> ApiResult<Settings> {
+    async fn desired_settings(&self, wanted: &Wanted, current: Option<&Settings>) -> ApiResult<Settings> {
         let at = self.at(&wanted.path);
         let is_user = wanted.model.spec.kind == "user";
         let mut given = wanted.settings.clone();
         for name in &wanted.kept {
-            let stored_as = if is_user { "hash" } else { name.as_str() };
-            let stored = current.and_then(|all| all.get(stored_as)).filter(|it| **it != "" && **it != json!([]));
+            let stored_as = wanted.stored_name(name);
+            let stored = current.and_then(|all| all.get(stored_as)).filter(|it| is_set(it));
             let why = "the cluster has no such secret to keep: refer to a file or a variable";
             let stored = stored.ok_or_else(|| ApiError::invalid(why).in_field(name))?;
             if given.insert(stored_as.to_owned(), stored.clone()).is_some() {
@@ -166,7 +214,7 @@ impl Reconciler {
         }
         self.call(model, path, Request { route: model.spec.create, values: body }).await?;
         if given.get("paused") == Some(&Value::Bool(true)) {
-            // It need not have connected.
+            // A paused resource does not have to connect.
             self.reply.unconfirmed.clear();
         }
         let created = self.existing(wanted)?;
@@ -182,7 +230,7 @@ impl Reconciler {
         is_partial: bool,
     ) -> ApiResult<bool> {
         let Wanted { model, path, kept, .. } = wanted;
-        let body = differing(model, current, given, is_partial)?;
+        let body = changed_settings(model, current, given, is_partial)?;
         if body.is_empty() {
             return Ok(false);
         }
@@ -223,8 +271,12 @@ impl Reconciler {
     }
 }
 
+fn is_set(secret: &Value) -> bool {
+    *secret != "" && *secret != json!([])
+}
+
 /// The new values of the settings that differ.
-fn differing(model: &Model, current: &Settings, given: &Settings, is_partial: bool) -> ApiResult<Settings> {
+fn changed_settings(model: &Model, current: &Settings, given: &Settings, is_partial: bool) -> ApiResult<Settings> {
     let mut changed = Settings::new();
     for field in &model.fields {
         let Some(old) = current.get(field.name) else { continue };

@@ -1,4 +1,4 @@
-//! What a kind of resource must say about itself to have definitions.
+//! The trait that each kind of resource implements for `export`, `diff` and `apply`.
 
 use std::sync::Arc;
 
@@ -30,7 +30,7 @@ pub struct Spec {
     pub delete: &'static str,
     /// Further routes that [`Resource::update`] uses.
     pub other_routes: &'static [&'static str],
-    /// Fields of `create` and `update` that are no settings.
+    /// Fields of `create` and `update` that are not settings.
     pub skipped: &'static [&'static str],
     /// Further settings. One with the name of a route's field replaces that field.
     pub extra: Vec<Field>,
@@ -39,7 +39,7 @@ pub struct Spec {
     pub sticky: &'static [&'static str],
     /// Settings that are not stored as such, and so are never compared.
     pub write_only: &'static [&'static str],
-    /// Members of [`Resource::read`] that are no settings, but whose changes a plan shows.
+    /// Members of [`Resource::read`] that are not settings, but whose changes a plan shows.
     pub observed: &'static [&'static str],
     /// An object with the defaults that are not empty, zero or false.
     pub defaults: Value,
@@ -51,7 +51,7 @@ pub(super) type Address = (&'static str, Vec<String>);
 pub(super) trait Resource: Sync {
     fn spec(&self) -> Spec;
 
-    /// The names of those in `parent` that the caller may see. Only for kinds with a [`Spec::key`].
+    /// The names of the resources in `parent` that the caller may see. Only for kinds with a [`Spec::key`].
     fn names(&self, _parent: Place<'_>) -> ApiResult<Vec<String>> {
         Ok(Vec::new())
     }
@@ -87,7 +87,7 @@ pub(super) trait Resource: Sync {
     }
 }
 
-/// A path, as a caller sees it. Only present names count: neither IDs nor former names.
+/// A path, as a caller sees it. It has current names, not IDs or former names.
 #[derive(Clone, Copy)]
 pub(super) struct Place<'a> {
     pub caller: &'a Caller,
@@ -154,7 +154,7 @@ impl Edit<'_> {
         self.kept.iter().any(|name| name == secret)
     }
 
-    /// Also sends these settings, as far as the definition has them.
+    /// Also sends these settings, if the definition has them.
     pub fn resend(&mut self, names: &[&str]) {
         let given = self.given.iter().filter(|(name, _)| names.contains(&name.as_str()));
         self.body.extend(given.map(|(name, value)| (name.clone(), value.clone())));

@@ -146,6 +146,7 @@ fn with_settings(about: About, r: &UpdatePushSubscriptionRequest) -> About {
 
 async fn try_destination(caller: &Caller, push: &Push) -> ApiResult<()> {
     if caller.is_dry_run() {
+        caller.defer_check(push);
         return check_offline(&caller.state, push).map_err(ApiError::precondition);
     }
     let refuse = |why| {

@@ -129,7 +129,10 @@ impl Resource for Views {
 fn check_name(at: Place<'_>, given: &Settings) -> ApiResult<()> {
     match rookery_ingest::view::View::parse(text(given, "definition")) {
         Ok(view) if view.name == at.name() => Ok(()),
-        Ok(view) => Err(ApiError::invalid(format!("definition: it has another name, {}", view.name))),
+        Ok(view) => Err(ApiError::invalid(format!(
+            "definition: the name in the definition is {}; both names must be equal",
+            view.name
+        ))),
         Err(mistake) => Err(ApiError::invalid(format!("definition: in its {mistake}"))),
     }
 }

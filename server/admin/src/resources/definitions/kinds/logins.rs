@@ -7,8 +7,8 @@ use rookery_metadata::{LoginAlgorithm, LoginFrom, LoginKey};
 use serde_json::{Value, json};
 
 use super::header_lines;
-use crate::api::ApiResult;
 use crate::api::view::View as _;
+use crate::api::{ApiError, ApiResult};
 use crate::resources::definitions::resource::{Edit, Place, Request, Resource};
 use crate::resources::definitions::{Settings, Spec};
 use crate::resources::logins::actions::{CLIENT_CLAIM, TOPICS_CLAIM, message};
@@ -51,6 +51,11 @@ impl Resource for Logins {
     fn normalize(&self, _: Place<'_>, given: &mut Settings) -> ApiResult<()> {
         let rights = ["publish", "subscribe"];
         if rights.iter().all(|name| given.get(*name).is_none_or(|it| *it == json!([]))) {
+            if let Some(name) = rights.into_iter().find(|name| given.contains_key(*name)) {
+                let why =
+                    "a login without any filter allows every topic: list the allowed ones in publish or subscribe";
+                return Err(ApiError::invalid(why).in_field(name));
+            }
             given.extend(rights.map(|name| (name.to_owned(), json!(["#"]))));
         }
         Ok(())
