@@ -71,8 +71,7 @@ pub struct Client {
     pub(super) counting: Option<Box<Counting>>,
     /// Filters for which it is counted as a subscriber. Only limited subscriptions are counted.
     pub(super) counted: Rare<BTreeSet<Arc<str>>>,
-    /// The last topic that the client published to, and its matches. Publishers often use one topic.
-    recent: Option<Box<Recent>>,
+    publisher: Option<Box<Publisher>>,
     /// Retained messages of this client that may lack confirmations, with the numbers of their acknowledgements.
     unconfirmed: Rare<Vec<(u64, Arc<Retained>)>>,
     /// Subscriptions whose retained messages the client has yet to get.
@@ -88,8 +87,6 @@ pub struct Client {
     pub(super) meter: Meter,
     /// Whether its next publish waits for room in the log of its ingest.
     pub(super) awaits_log: bool,
-    /// The user name in its CONNECT, if it has the key of an ingest.
-    ingest_user: Option<Box<str>>,
     /// The size of the will that its shard has.
     will_bytes: u16,
     birth_topic: Option<BirthTopic>,
@@ -98,8 +95,12 @@ pub struct Client {
     is_in_connection_limit: bool,
 }
 
+/// What only a client that publishes needs.
 #[derive(Debug, Default)]
-struct Recent {
+struct Publisher {
+    /// The user name in its CONNECT, if it has the key of an ingest.
+    ingest_user: Option<Box<str>>,
+    /// The last topic that the client published to, and its matches. Publishers often use one topic.
     topic: String,
     generation: u64,
     matches: Option<Arc<Matches>>,
@@ -127,7 +128,7 @@ impl Client {
             persisting: None,
             counting: None,
             counted: Rare::default(),
-            recent: None,
+            publisher: None,
             unconfirmed: Rare::default(),
             reads: Reads::default(),
             forwarded: None,
@@ -136,7 +137,6 @@ impl Client {
             wills_before: None,
             meter: Meter::default(),
             awaits_log: false,
-            ingest_user: None,
             will_bytes: 0,
             birth_topic: None,
             first_requests: FirstRequests::default(),
@@ -152,14 +152,16 @@ impl Client {
     /// The same client, with the user name of its CONNECT. Only the metrics of an ingest need that unverified name.
     pub fn with_user_name(mut self, name: Option<&str>) -> Self {
         if self.admitted.ingest().is_some() {
-            self.ingest_user = name.map(|name| prefix(name, INGEST_USER_BYTES).into());
+            self.publisher.get_or_insert_default().ingest_user =
+                name.map(|name| prefix(name, INGEST_USER_BYTES).into());
         }
         self
     }
 
     /// What push subscriptions and ingests learn about the publisher of its messages.
     pub fn stamp(&self) -> Stamp<'_> {
-        let user = self.ingest_user.as_deref().or(self.admitted.user().map(|name| &**name));
+        let chosen = self.publisher.as_ref().and_then(|it| it.ingest_user.as_deref());
+        let user = chosen.or(self.admitted.user().map(|name| &**name));
         Stamp {
             client: &self.admitted.client,
             user: user.unwrap_or_default(),
@@ -291,7 +293,7 @@ impl Client {
     /// this `generation`. A clone would cost each message two atomic operations.
     #[inline(always)]
     pub fn take_matches(&mut self, generation: u64, topic: &str) -> Option<Arc<Matches>> {
-        let recent = self.recent.get_or_insert_default();
+        let recent = self.publisher.get_or_insert_default();
         let is_valid = mem::replace(&mut recent.generation, generation) == generation;
         if recent.topic == topic && is_valid {
             return recent.matches.take();
@@ -307,14 +309,14 @@ impl Client {
     /// Remembers the matches for the topic and the generation of the last [`Client::take_matches`].
     #[inline(always)]
     pub fn remember_matches(&mut self, matches: Arc<Matches>) {
-        if let Some(recent) = self.recent.as_mut().filter(|_| matches.receivers.len() <= RECENT_RECEIVERS) {
+        if let Some(recent) = self.publisher.as_mut().filter(|_| matches.receivers.len() <= RECENT_RECEIVERS) {
             recent.matches = Some(matches);
         }
     }
 
     /// Bytes of the topics that are remembered for it: its aliases, and its last topic.
     pub fn topic_bytes(&self) -> usize {
-        self.session.alias_bytes() + self.recent.as_ref().map_or(0, |recent| recent.topic.capacity())
+        self.session.alias_bytes() + self.publisher.as_ref().map_or(0, |recent| recent.topic.capacity())
     }
 
     /// Notes that the client published a message that other workers or nodes must accept.
