@@ -1,6 +1,6 @@
 //! Connects a link to one of its brokers.
 
-use std::num::{NonZeroU16, NonZeroU32};
+use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -313,6 +313,7 @@ impl Dialer {
     }
 
     /// The largest packet that is read whole. One that is too large for its destination does not stop the link.
+    /// A server is not told this size, because it would drop larger messages silently.
     fn read_bytes(&self, link: &Link) -> usize {
         let limits = Side::BOTH.into_iter().filter_map(|side| Some(self.settings(link, side)?.max_packet));
         2 * limits.fold(USUAL_PACKET_BYTES, usize::max)
@@ -323,7 +324,6 @@ impl Dialer {
         let Context { sealer, outbound, config, .. } = &*self.context;
         let LinkSecrets { password, key } = LinkSecrets::unseal(link.id, &server.secrets, sealer).map_err(text)?;
         (connect.client_id, connect.keep_alive) = (server.client_id.clone(), KEEP_ALIVE);
-        connect.properties.maximum_packet_size = NonZeroU32::new(self.read_bytes(link) as u32);
         connect.user_name = Some(server.user_name.clone()).filter(|it| !it.is_empty());
         connect.password = (!password.is_empty()).then(|| password.into());
         let url: ServerUrl = server.url.parse().map_err(text)?;

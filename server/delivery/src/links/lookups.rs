@@ -16,8 +16,8 @@ pub const BATCH: usize = 64;
 /// Maximum size of the expected messages, and the size of one without its topics, in bytes. Further ones are not looked up.
 const MAX_BYTES: usize = 32 << 20;
 const ENTRY_BYTES: usize = 96;
-/// Most topics in [`Lookups::stored`].
-const MAX_STORED: usize = 1 << 20;
+/// Most topics in [`Deletions`].
+const MAX_DELETIONS: usize = 1 << 16;
 /// Lookups take their packet identifiers from here upwards, between those of repairs and those of subscriptions.
 const FIRST_ID: PacketId = PacketId::MIN.saturating_add(61_000);
 
@@ -35,12 +35,34 @@ pub struct Lookups {
     /// What the server has not sent on this connection.
     missing: BTreeMap<String, Expected>,
     bytes: usize,
-    /// The hashes of the topics on which the own broker has a retained message.
-    stored: BTreeSet<u64>,
     /// The last topic that was looked up.
     last: String,
     /// The lookups that wait for their SUBACK.
     pending: BTreeMap<PacketId, String>,
+    /// Batches alternate between two ranges of packet identifiers, because the last UNSUBACK comes after the next batch.
+    id_offset: u16,
+}
+
+/// The hashes of the topics whose last retained message through the link was a deletion. That the own broker has no message
+/// proves no deletion: its store may be full, or restored from a backup.
+#[derive(Clone, Debug, Default)]
+pub struct Deletions(BTreeSet<u64>);
+
+impl Deletions {
+    pub fn note(&mut self, topic: &str, payload: &[u8]) {
+        if !payload.is_empty() {
+            self.0.remove(&name_hash(topic));
+            return;
+        }
+        if self.0.len() >= MAX_DELETIONS {
+            self.0.pop_first();
+        }
+        self.0.insert(name_hash(topic));
+    }
+
+    pub fn contains(&self, topic: &str) -> bool {
+        self.0.contains(&name_hash(topic))
+    }
 }
 
 impl Lookups {
@@ -53,21 +75,9 @@ impl Lookups {
         }
     }
 
-    /// The own broker has a retained message on this topic.
-    pub fn on_stored(&mut self, topic: &str) {
-        if self.stored.len() < MAX_STORED {
-            self.stored.insert(name_hash(topic));
-        }
-    }
-
-    pub fn may_be_stored(&self, topic: &str) -> bool {
-        self.stored.len() >= MAX_STORED || self.stored.contains(&name_hash(topic))
-    }
-
     /// One of the brokers has sent a retained message for this topic, which replaces the expected one.
     pub fn on_written(&mut self, topic: &str) {
         self.missing.remove(topic);
-        self.on_stored(topic);
     }
 
     /// The server has sent back a message of the own broker. Unless it is the expected one, it is older.
@@ -91,7 +101,8 @@ impl Lookups {
             return Vec::new();
         }
         let rest = self.missing.range::<str, _>((Bound::Excluded(self.last.as_str()), Bound::Unbounded));
-        let ids = (0..).step_by(2).map(|offset| FIRST_ID.saturating_add(offset));
+        self.id_offset = 2 * BATCH as u16 - self.id_offset;
+        let ids = (self.id_offset..).step_by(2).map(|offset| FIRST_ID.saturating_add(offset));
         let batch = Vec::from_iter(ids.zip(rest.take(BATCH).map(|(topic, _)| topic.clone())));
         if let Some((_, last)) = batch.last() {
             self.last.clone_from(last);

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::BytesMut;
 use rookery_base::clock::UnixMillis;
 use rookery_broker::mqtt::codec::{
-    Ack, Packet, PacketId, QoS, ReasonCode, RetainHandling, Sender, Version, decode, encode,
+    Ack, Packet, PacketId, QoS, ReasonCode, RetainHandling, Sender, Unsubscribe, Version, decode, encode,
 };
 use rookery_metadata::Side;
 use rookery_query::status::LinkCounts;
@@ -25,7 +25,7 @@ pub use self::messages::{Letter, Receipt};
 use self::messages::{Raw, Sent};
 use super::conflicts::Conflicts;
 use super::cover::Covers;
-use super::lookups::Lookups;
+use super::lookups::{Deletions, Lookups};
 use super::own_values::OwnValues;
 use super::repeats::{Echoes, Overlaps};
 use super::retained::{Order, RetainedCopy};
@@ -113,6 +113,9 @@ pub struct History {
     /// For the next pair of connections.
     own_values: OwnValues,
     lookups: Lookups,
+    /// The UNSUBSCRIBEs of lookups that have no answer yet.
+    open_lookups: BTreeMap<PacketId, Unsubscribe>,
+    deletions: Deletions,
     /// Whether this node knows the retained messages that have passed the link lately. Another node may have run it.
     knows_writes: bool,
     echoes: Echoes,
@@ -282,6 +285,7 @@ impl<'a> Splice<'a> {
                 it.write(side, &Packet::Publish(Box::new(state)), out);
             }
         }
+        it.end_open_lookups(out);
         it.probe(out);
         it.is_subscribed = it.are_settled();
         it
@@ -456,7 +460,7 @@ impl<'a> Splice<'a> {
                     self.history.has_new_filters = false;
                 }
             }
-            Packet::Unsuback(_) => {}
+            Packet::Unsuback(answer) => _ = self.history.open_lookups.remove(&answer.packet_id),
             Packet::Pingresp => self.has_pong |= from == Side::Remote,
             Packet::Disconnect(end) => {
                 // The link sends no more than the other side, which has the same limit.

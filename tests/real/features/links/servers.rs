@@ -203,6 +203,10 @@ async fn mosquitto_gets_back_what_its_last_snapshot_lacks() {
     links(&cluster, "pause").await;
     assert!(server.interrupt().await);
     std::fs::copy(&store, &older).expect("is copied");
+    // Otherwise the links may still have to finish their first copy, which restores in another way.
+    cluster.kill(1).await.expect("dies");
+    cluster.restart(1).await.expect("starts");
+    let mut here = subscribed(connect(&cluster, 1, &credentials(&cluster)[0]).await, "#").await;
 
     let server = mosquitto().await;
     let mut there = subscribed(client_of(at).await, "new/own").await;
@@ -211,15 +215,10 @@ async fn mosquitto_gets_back_what_its_last_snapshot_lacks() {
     links(&cluster, "resume").await;
     ends_with(&mut here, both("later", "1").into()).await;
     ends_with(&mut there, own("")).await;
-    retain(&mut here, &[("synced".to_owned(), "1")]).await;
     shows(&cluster, "new", "backlog", 0).await;
     links(&cluster, "pause").await;
     assert!(server.interrupt().await);
     std::fs::copy(&older, &store).expect("is copied");
-    // Otherwise the links may still have to finish their first copy, which restores in another way.
-    cluster.kill(1).await.expect("dies");
-    cluster.restart(1).await.expect("starts");
-    let mut here = subscribed(connect(&cluster, 1, &credentials(&cluster)[0]).await, "#").await;
 
     let _server = mosquitto().await;
     retain(&mut client_of(at).await, &fleet("2")).await;

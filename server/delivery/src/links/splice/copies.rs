@@ -1,7 +1,7 @@
 //! The retained messages of a pair of connections: their copies, and their conflicts. PURE.
 
 use rookery_base::clock::UnixMillis;
-use rookery_broker::mqtt::codec::{Publish, RetainHandling, Version};
+use rookery_broker::mqtt::codec::{Packet, Publish, RetainHandling, Version};
 use rookery_broker::mqtt::session::internal::Route;
 use rookery_metadata::Side;
 
@@ -66,11 +66,8 @@ impl History {
             false if route.allows(&own.name, &server.name) => Side::Local,
             _ => return,
         };
-        if self.looks_up(topics, server) {
-            self.lookups.on_stored(&remote);
-            if from == Side::Remote && topics.twin(&message.topic).is_some() {
-                self.lookups.expect(&remote, &message.topic, &message.payload);
-            }
+        if from == Side::Remote && self.looks_up(topics, server) && topics.twin(&message.topic).is_some() {
+            self.lookups.expect(&remote, &message.topic, &message.payload);
         }
         if !self.knows_writes {
             self.conflicts.recall(from, &message.topic, &remote, &message.payload);
@@ -140,7 +137,27 @@ impl Splice<'_> {
         for (packet_id, topic) in self.lookups.as_mut().map(Lookups::next_batch).unwrap_or_default() {
             for packet in self.subscriptions[Side::Remote as usize].look_up(packet_id, topic) {
                 self.write(Side::Remote, &packet, out);
+                if let Packet::Unsubscribe(end) = packet {
+                    self.history.open_lookups.insert(end.packet_id, end);
+                }
             }
+        }
+    }
+
+    /// Ends the subscriptions of lookups that the last connection may have left in the session.
+    pub(super) fn end_open_lookups(&mut self, out: &mut Outputs<'_>) {
+        let rules = self.topics.sources(Side::Remote);
+        self.history.open_lookups.retain(|_, end| rules.iter().all(|rule| !end.filters.contains(&rule.filter)));
+        for end in self.history.open_lookups.values() {
+            self.write(Side::Remote, &Packet::Unsubscribe(end.clone()), out);
+        }
+    }
+
+    /// The server has a retained message that the link cannot read. An older value must not replace it.
+    pub(super) fn note_unreadable(&mut self, topic: &str) {
+        self.copy.note_present(topic);
+        if let Some(lookups) = &mut self.lookups {
+            lookups.on_written(topic);
         }
     }
 
@@ -154,14 +171,12 @@ impl Splice<'_> {
         }
     }
 
-    /// The server has sent a retained message that has been at the own broker. If that has deleted it since, so must the server.
+    /// The server has sent a retained message that has been at the own broker. If it was deleted since, the deletion is repeated.
     pub(super) fn note_returned(&mut self, message: &Publish, route: &Route) {
         let Some(lookups) = &mut self.lookups else { return };
         lookups.on_returned(&message.topic, &message.payload);
-        let own = &self.terms[Side::Local as usize];
-        if own.retains
-            && !lookups.may_be_stored(&message.topic)
-            && route.comes_from(&own.name)
+        if self.history.deletions.contains(&message.topic)
+            && route.comes_from(&self.terms[Side::Local as usize].name)
             && let Some(local) = self.topics.name_there(Side::Remote, &message.topic)
             && route.had_topic(&local)
             && self.topics.twin(&local).as_ref() == Some(&message.topic)
@@ -183,8 +198,10 @@ impl Splice<'_> {
     /// A retained message passes. It has the topic `source_topic` at `from`, and is adapted to the other side.
     pub(super) fn note_retained(&mut self, from: Side, source_topic: &str, message: &Publish) {
         let Publish { topic, payload, .. } = message;
+        let remote_topic = if from == Side::Remote { source_topic } else { topic };
+        self.history.deletions.note(remote_topic, payload);
         if let Some(lookups) = &mut self.lookups {
-            lookups.on_written(if from == Side::Remote { source_topic } else { topic });
+            lookups.on_written(remote_topic);
         }
         if from == Side::Remote {
             self.history.conflicts.note(from, topic, source_topic, payload);

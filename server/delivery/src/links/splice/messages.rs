@@ -292,10 +292,17 @@ impl Splice<'_> {
 
     /// Sets aside a PUBLISH of which only the topic and the packet identifier can be read.
     pub(super) fn on_unreadable(&mut self, source: Side, raw: Raw<'_>, payload: &[u8], why: String) {
+        let parts = raw
+            .body
+            .split_first_chunk()
+            .and_then(|(length, rest)| rest.split_at_checked(u16::from_be_bytes(*length).into()));
+        let is_retained = raw.first_byte & 1 == 1;
+        if let Some((topic, _)) = parts.filter(|_| is_retained && source == Side::Remote) {
+            self.note_unreadable(&String::from_utf8_lossy(topic));
+        }
         let read = || {
             let qos = QoS::from_u8(raw.first_byte >> 1 & 0b11).filter(|qos| *qos != QoS::AtMostOnce)?;
-            let (length, rest) = raw.body.split_first_chunk()?;
-            let (topic, rest) = rest.split_at_checked(u16::from_be_bytes(*length).into())?;
+            let (topic, rest) = parts?;
             let id = PacketId::new(u16::from_be_bytes(*rest.first_chunk()?))?;
             Some((String::from_utf8_lossy(topic).replace('\0', "\u{fffd}"), Receipt { source, id, qos }))
         };

@@ -25,11 +25,12 @@ fn requests(link: &mut Splice<'_>) -> Vec<Packet> {
 #[test]
 fn only_a_topic_that_its_lookup_does_not_bring_is_restored() {
     let (topics, mut history) = (copying(&["# both 0"]), History::new(true));
-    let own = ["copied", "dropped", "forbidden", "lost", "overwritten"].map(|it| (1, brought("b", it, "1")));
+    let own = ["copied", "dropped", "forbidden", "large", "lost", "overwritten"].map(|it| (1, brought("b", it, "1")));
     let mut link = begin_with(&topics, &mut history, terms("b"), &own);
     reach_copy(&mut link);
     gets(&mut link, Remote, retained("copied", "1"));
     gets(&mut link, Remote, Packet::Publish(Box::new(brought("a", "overwritten", "0"))));
+    link.on_cut_frame(Remote, 0x31, b"\0\x05large").unwrap();
     let mut asked = Vec::new();
     for pair in requests(&mut link).chunks(2) {
         let [Packet::Subscribe(begin), Packet::Unsubscribe(end)] = pair else { panic!("{pair:?}") };
@@ -58,9 +59,10 @@ fn a_lookup_does_not_end_the_subscription_of_a_rule() {
 
 #[test]
 fn a_value_that_was_deleted_here_is_deleted_there_again() {
-    let (topics, mut history) = (copying(&["# out 0 other/", "+ both 0"]), History::new(true));
+    let (topics, mut history) = (copying(&["# both 0"]), History::new(true));
     let mut link = begin_with(&topics, &mut history, terms("b"), &[]);
-    let there = ["deleted", "kept", "other/renamed"].map(|it| gets(&mut link, Local, retained(it, "1"))[1].remove(0));
+    let there = ["deleted", "kept", "never stored"].map(|it| gets(&mut link, Local, retained(it, "1"))[1].remove(0));
+    gets(&mut link, Local, retained("deleted", ""));
     let mut link = begin_with(&topics, &mut history, terms("b"), &[(1, message(retained("kept", "1")))]);
     reach_copy(&mut link);
     for stored in there {
@@ -68,4 +70,14 @@ fn a_value_that_was_deleted_here_is_deleted_there_again() {
     }
     assert_eq!(requests(&mut link), []);
     assert_eq!(link.history.conflicts.take_due(9), ["deleted"]);
+}
+
+#[test]
+fn the_next_connection_ends_an_interrupted_lookup() {
+    let (topics, mut history) = (copying(&["# both 0"]), History::new(true));
+    let mut link = begin_with(&topics, &mut history, terms("b"), &[(1, brought("b", "t", "1"))]);
+    reach_copy(&mut link);
+    let end = requests(&mut link).remove(1);
+    let [_, sent] = written(|out| Splice::begin(&topics, with_server(terms("b")), &mut history, out)).1;
+    assert!(sent.contains(&end), "{sent:?}");
 }
