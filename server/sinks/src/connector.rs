@@ -6,8 +6,8 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use rookery_base::clock::SharedClock;
 use rookery_base::rng::SharedRng;
-use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
+use rustls::{CertificateError, ClientConfig};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 
@@ -45,7 +45,15 @@ impl Connector {
             .map_err(|_| Outage::new(format!("{address} has no valid host name")))?;
         match TlsConnector::from(config.clone()).connect(name, socket).await {
             Ok(stream) => Ok(Box::new(stream)),
-            Err(error) => Err(Outage::new(format!("the TLS handshake with {address} failed: {error}"))),
+            Err(error) => {
+                let hint = match error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>()) {
+                    Some(rustls::Error::InvalidCertificate(
+                        CertificateError::UnknownIssuer | CertificateError::Other(_),
+                    )) => "; name a private CA or a self-signed certificate with --ca",
+                    _ => "",
+                };
+                Err(Outage::new(format!("the TLS handshake with {address} failed: {error}{hint}")))
+            }
         }
     }
 }

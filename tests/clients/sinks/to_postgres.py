@@ -60,12 +60,12 @@ class ToPostgres(PushTest):
     def test_a_wrong_destination_is_refused_with_its_cause(self):
         table = ["--table", self.name]
         self.refused("password authentication failed", self.url.replace(self.server.password, "wrong"), *table)
-        self.refused("TLS handshake", self.server.url(sslmode="require"), *table, "--ca", self.other_ca)
+        self.refused("TLS handshake.*--ca", self.server.url(sslmode="require"), *table, "--ca", self.other_ca)
         self.refused("cannot be created.*permission denied", self.url, "--table", "information_schema.x")
         for why, definition in [
             ("needs a primary key", f"TABLE @ ({COLUMNS}, payload bytea, n serial, UNIQUE (message_id, n), UNIQUE (topic))"),
             ("needs the column .*payload", f"TABLE @ ({COLUMNS}, {KEY})"),
-            ("needs a default", f"TABLE @ ({COLUMNS}, payload bytea, extra int NOT NULL, {KEY})"),
+            ("needs a default", f"TABLE @ ({COLUMNS}, payload bytea, extra uuid NOT NULL REFERENCES @, {KEY})"),
             ("is of type integer", f"TABLE @ ({COLUMNS.replace('timestamptz', 'int')}, payload bytea, {KEY})"),
             ("unlogged", f"UNLOGGED TABLE @ ({COLUMNS}, payload bytea, {KEY})"),
         ]:
@@ -102,6 +102,23 @@ class ToPostgres(PushTest):
         self.publish_batch([*range(20), *bad, *range(20, 40)])
         self.await_dead_letters(bad)
         self.await_payloads(list(range(40)), order="n")
+
+    def test_other_types_generated_columns_and_triggers_reject_single_rows(self):
+        self.sql(f"""
+            CREATE EXTENSION hstore;
+            CREATE TABLE @ ({COLUMNS.replace("topic text", "topic tsvector")}, payload hstore, {KEY},
+                a text NOT NULL GENERATED ALWAYS AS (payload -> 'a') STORED, b text NOT NULL);
+            CREATE FUNCTION fill() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+                IF NEW.payload ? 'c' THEN RAISE EXCEPTION 'no c'; END IF;
+                NEW.b := NEW.payload -> 'b';
+                RETURN NEW;
+            END $$;
+            CREATE TRIGGER fill BEFORE INSERT ON @ FOR EACH ROW EXECUTE FUNCTION fill()""")
+        self.create(self.url, "--table", self.name)
+        bad = {b"a=>1": "23502", b"b=>1": "23502", b"c=>1": "no c", b"=": "yntax error", b"": "42601"}
+        self.publish([*bad, "a=>1,b=>2"], lambda payload: "a" if payload else "a 'unclosed")
+        self.await_dead_letters(bad)
+        self.await_payloads(['"a"=>"1", "b"=>"2"'])
 
     def test_a_missing_partition_privilege_or_table_is_an_outage(self):
         self.sql(f"CREATE TABLE @ ({COLUMNS}, payload int, PRIMARY KEY (message_id, time)) PARTITION BY RANGE (time)")

@@ -46,7 +46,9 @@ pub(super) fn describe(error: &DbError) -> String {
 pub(super) fn is_rejection(error: &DbError, table: &Table) -> bool {
     match *error.code() {
         SqlState::SEQUENCE_GENERATOR_LIMIT_EXCEEDED => false,
-        SqlState::NOT_NULL_VIOLATION => error.column().is_none_or(|column| table.writes(column)),
+        // Types such as tsvector and hstore report bad input so. An error in a statement has a position, and one in a
+        // trigger has a context.
+        SqlState::SYNTAX_ERROR | SqlState::INTERNAL_ERROR => error.position().is_none() && error.where_().is_none(),
         // No partition fits. With a view, a device's wrong clock can cause that, and must not block other devices.
         SqlState::CHECK_VIOLATION if error.constraint().is_none() => table.view.is_some(),
         // A value is too large for an index. The same code also reports a full table, and transaction ID wraparound.

@@ -10,6 +10,8 @@ use tokio_postgres::types::Type;
 const MAX_NAME_BYTES: usize = 63;
 /// Maximum number of unique indexes that are considered for one column.
 const MAX_INDEXES: usize = 32;
+/// The bits of `pg_trigger.tgtype` for a trigger that runs before each inserted row, and so can fill a column.
+const BEFORE_INSERT: u8 = 0b111;
 const ID_COLUMN: &str = "message_id";
 /// Numbers the rows that a view makes of one message.
 const ROW_COLUMN: &str = "message_row";
@@ -98,7 +100,7 @@ impl Table {
         if self.view.is_some() { &[ID_COLUMN, ROW_COLUMN] } else { &[ID_COLUMN] }
     }
 
-    pub(super) fn writes(&self, name: &str) -> bool {
+    fn writes(&self, name: &str) -> bool {
         self.columns.iter().any(|column| column.name == name)
     }
 
@@ -118,7 +120,9 @@ impl Table {
         format!(
             "LOCK TABLE ONLY {} IN ROW EXCLUSIVE MODE;
              SELECT attname, format_type(atttypid, -1), typcategory = 'S', typsend = 'byteasend'::regproc, attnotnull,
-                 attnotnull AND NOT atthasdef AND typdefault IS NULL AND attidentity = '' AND NOT relhastriggers,
+                 attnotnull AND NOT atthasdef AND typdefault IS NULL AND attidentity = '' AND NOT EXISTS (
+                     SELECT FROM pg_trigger
+                     WHERE tgrelid = attrelid AND tgenabled <> 'D' AND tgtype & {BEFORE_INSERT} = {BEFORE_INSERT}),
                  array_to_string(ARRAY(
                      SELECT indexrelid FROM pg_index
                      WHERE indrelid = attrelid AND indisunique AND indisvalid AND indimmediate AND indpred IS NULL
