@@ -149,13 +149,6 @@ async fn a_tenant_exports_and_applies_only_what_its_token_covers() {
     let plan = cli(&cluster, &as_tenant("apply own.json --prune")).await;
     assert!(plan.contains("0 to create, 1 to update, 0 to delete"), "{plan}");
     assert!(failure(&cluster, &as_tenant("apply all.yaml"), 2).await.contains("covers one broker"));
-    for (hidden, error) in [
-        ("namespaces: [{name: shop, ceilings: {sessions: 9}}]", "covers one broker"),
-        ("accounts: [{name: default}]", "does not cover a whole account"),
-    ] {
-        write(&cluster, "hidden.yaml", hidden);
-        assert!(failure(&cluster, &as_tenant("diff hidden.yaml"), 2).await.contains(error), "{hidden}");
-    }
     failure(&cluster, &as_tenant("export --secrets secrets.yaml"), 1).await;
 }
 

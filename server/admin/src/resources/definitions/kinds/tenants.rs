@@ -42,9 +42,6 @@ impl Resource for Accounts {
     }
 
     fn read(&self, at: Place<'_>) -> ApiResult<Value> {
-        if at.caller.grant.namespace.is_some() {
-            return Err(ApiError::forbidden("this API token does not cover a whole account"));
-        }
         let account = find_account(at.caller, at.name())?;
         let mut view = accounts::actions::message(account).value();
         view["ceilings"] = ceilings(at.caller, CeilingScope::Account(account.id));
@@ -98,12 +95,6 @@ impl Resource for Namespaces {
     }
 
     fn normalize(&self, at: Place<'_>, given: &mut Settings) -> ApiResult<()> {
-        // A comparison would reveal settings that the token may not read.
-        if at.caller.grant.broker.is_some() && !given.is_empty() {
-            return Err(ApiError::forbidden(
-                "this API token covers one broker: replace the settings of the namespace with `partial: true`",
-            ));
-        }
         if let Some(Value::String(name)) = given.get_mut("account") {
             *name = unique_name(at.caller, find_account(at.caller, name)?);
         }
