@@ -3934,6 +3934,9 @@ pub struct PlanDefinitionsRequest {
     /// Delete the children of these resources that have no definition.
     #[prost(bool, tag = "2")]
     pub prune: bool,
+    /// If there is no problem, also check the destinations of push subscriptions. That can create a table or a Kafka topic.
+    #[prost(bool, tag = "3")]
+    pub check_destinations: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PlanDefinitionsReply {
@@ -3959,7 +3962,7 @@ pub struct PlannedChange {
     /// The position of its definition in the stream, from 0. For a deletion, that of its parent.
     #[prost(uint32, tag = "4")]
     pub index: u32,
-    /// For an update.
+    /// For an update, and for the reset of a pruned `access`.
     #[prost(message, repeated, tag = "5")]
     pub settings: ::prost::alloc::vec::Vec<SettingChange>,
 }
@@ -19407,7 +19410,7 @@ pub mod definitions_client {
                 .insert(GrpcMethod::new("rookery.admin.v1.Definitions", "Export"));
             self.inner.unary(req, path, codec).await
         }
-        /// Applies the definitions in their order to a copy of the metadata, and reports the changes. It changes nothing.
+        /// Applies the definitions in their order to a copy of the metadata, and reports the changes. It changes no resource.
         pub async fn plan(
             &mut self,
             request: impl tonic::IntoStreamingRequest<
@@ -19482,7 +19485,7 @@ pub mod definitions_server {
             tonic::Response<super::ExportDefinitionsReply>,
             tonic::Status,
         >;
-        /// Applies the definitions in their order to a copy of the metadata, and reports the changes. It changes nothing.
+        /// Applies the definitions in their order to a copy of the metadata, and reports the changes. It changes no resource.
         async fn plan(
             &self,
             request: tonic::Request<tonic::Streaming<super::PlanDefinitionsRequest>>,

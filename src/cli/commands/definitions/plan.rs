@@ -1,15 +1,13 @@
 //! Has the cluster check a file, and shows what it would change.
 
 use prost::Message as _;
-use rookery_admin::resources::definitions::actions::{CHECK_DESTINATIONS, PLAN_DEADLINE};
+use rookery_admin::resources::definitions::actions::PLAN_DEADLINE;
 use rookery_base::plain::plain;
 use rookery_proto::admin::definitions_client::DefinitionsClient;
 use rookery_proto::admin::{
     DefinitionProblem, PlanDefinitionsReply, PlanDefinitionsRequest, PlannedChange, SettingChange,
 };
 use serde_json::{Value, json};
-use tonic::Request;
-use tonic::metadata::MetadataValue;
 
 use super::file::{Entry, File, MESSAGE_BYTES};
 use super::label;
@@ -123,12 +121,7 @@ async fn request_plan(options: &ApiOptions, file: &File, entries: &[&Entry], che
         progress(if check == Check::Destinations { "checking destinations" } else { "checking the file" }, None);
     let reply = api.call_async(true, |via| async move {
         let mut client = DefinitionsClient::new(via).max_decoding_message_size(MAX_REPLY_BYTES);
-        let mut request =
-            Request::new(futures_util::stream::iter(messages(entries, check == Check::File { prune: true })));
-        if check == Check::Destinations {
-            request.metadata_mut().insert(CHECK_DESTINATIONS, MetadataValue::from_static("true"));
-        }
-        client.plan(request).await
+        client.plan(futures_util::stream::iter(messages(entries, check))).await
     });
     let PlanDefinitionsReply { changes, problems, unlisted } = reply.await?;
     drop(spinner);
@@ -146,7 +139,9 @@ async fn request_plan(options: &ApiOptions, file: &File, entries: &[&Entry], che
     Ok(Plan { changes, unlisted })
 }
 
-fn messages(entries: &[&Entry], prune: bool) -> Vec<PlanDefinitionsRequest> {
+fn messages(entries: &[&Entry], check: Check) -> Vec<PlanDefinitionsRequest> {
+    let prune = check == Check::File { prune: true };
+    let check_destinations = check == Check::Destinations;
     let mut messages: Vec<PlanDefinitionsRequest> = Vec::new();
     let mut bytes = 0;
     for definition in entries.iter().map(|it| it.definition.clone()) {
@@ -157,7 +152,7 @@ fn messages(entries: &[&Entry], prune: bool) -> Vec<PlanDefinitionsRequest> {
             }
             _ => {
                 bytes = definition.encoded_len();
-                messages.push(PlanDefinitionsRequest { definitions: vec![definition], prune });
+                messages.push(PlanDefinitionsRequest { definitions: vec![definition], prune, check_destinations });
             }
         }
     }

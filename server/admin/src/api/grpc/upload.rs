@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_broker::budgets::Hold;
-use tonic::metadata::MetadataMap;
 use tonic::{Request, Status, Streaming};
 
 use super::run;
@@ -19,15 +18,9 @@ const SILENCE: Duration = Duration::from_secs(20);
 pub struct Upload<T> {
     messages: Option<Streaming<T>>,
     memory: Option<Hold>,
-    headers: MetadataMap,
 }
 
 impl<T> Upload<T> {
-    /// Whether the request has this header with the value `true`.
-    pub(crate) fn has_option(&self, name: &str) -> bool {
-        self.headers.get(name).is_some_and(|value| value.as_encoded_bytes() == b"true")
-    }
-
     /// `None` after the last message.
     pub(crate) async fn message(&mut self) -> ApiResult<Option<T>> {
         let Some(messages) = &mut self.messages else { return Ok(None) };
@@ -55,6 +48,5 @@ where
     F: Future<Output = ApiResult<T>>,
 {
     let memory = request.extensions().get::<Arc<Connection>>().map(|connection| connection.charge().hold());
-    let headers = request.metadata().clone();
-    run(service, action, request.map(|messages| Upload { messages: Some(messages), memory, headers })).await
+    run(service, action, request.map(|messages| Upload { messages: Some(messages), memory })).await
 }

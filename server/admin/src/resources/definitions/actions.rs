@@ -21,8 +21,6 @@ pub const PLAN_DEADLINE: Duration = Duration::from_secs(240);
 const DEFINITION_OVERHEAD: usize = 512;
 /// Maximum number of definitions in one call of `apply`.
 const MAX_BATCH: usize = 1000;
-/// With this gRPC header set to `true`, a plan without problems also checks the destinations of push subscriptions.
-pub const CHECK_DESTINATIONS: &str = "rookery-check-destinations";
 
 pub async fn export(call: Call, r: admin::ExportDefinitionsRequest) -> ApiResult<admin::ExportDefinitionsReply> {
     if !r.secrets {
@@ -54,6 +52,7 @@ pub async fn plan(
         let mut bytes = 0;
         let mut count = 0;
         let mut prune = false;
+        let mut check_destinations = false;
         while let Some(part) = upload.message().await? {
             bytes += part.encoded_len();
             if bytes > MAX_BYTES {
@@ -61,6 +60,7 @@ pub async fn plan(
             }
             upload.hold(bytes + (count as usize + part.definitions.len()) * DEFINITION_OVERHEAD)?;
             prune |= part.prune;
+            check_destinations |= part.check_destinations;
             for definition in part.definitions {
                 plan.add(count, definition).await;
                 count += 1;
@@ -68,7 +68,7 @@ pub async fn plan(
             }
         }
         let mut reply = plan.finish(prune).await?;
-        if reply.problems.is_empty() && upload.has_option(CHECK_DESTINATIONS) {
+        if reply.problems.is_empty() && check_destinations {
             reply.problems = destinations::check(&caller, std::mem::take(&mut plan.destinations)).await?;
         }
         Ok(reply)
