@@ -19,7 +19,7 @@ use super::encode::Envelope;
 use super::lanes::{REJECTED, Sent};
 use super::message::Taken;
 use super::stats::Fate;
-use super::{Parts, send};
+use super::{Parts, send, subscription};
 use crate::dead_letter::queue_topic;
 
 /// Once the dead letters of a subscription have so many bytes, further rejected messages wait in their lanes.
@@ -40,17 +40,8 @@ pub(super) fn admitted(parts: &Parts, push: &Push) -> Option<Admitted> {
     Some(Admitted { acl, ..Admitted::new(push.broker, client, Principal::Push, Arc::new(settings)) })
 }
 
-/// Publishes `messages` to the dead-letter topic, if there is one, and keeps those that no subscriber has got in full.
+/// Keeps `messages`. A dead-letter topic only gets copies, because a publish does not show that anybody has stored them.
 pub(super) async fn keep(parts: &Parts, state: &State, push: &Push, messages: &[Arc<Taken>]) -> Sent {
-    let mut settled = match send::to_dead_letters(parts, state, push, messages, REJECTED).await {
-        Sent::DeadLetters(settled, _) => settled,
-        _ => Vec::new(),
-    };
-    settled.resize(messages.len(), false);
-    let rest = Vec::from_iter((0..messages.len()).filter(|at| !settled[*at]));
-    if rest.is_empty() {
-        return Sent::DeadLetters(settled, None);
-    }
     let topic = queue_topic(push);
     let envelope = Envelope {
         topic: &topic,
@@ -60,18 +51,22 @@ pub(super) async fn keep(parts: &Parts, state: &State, push: &Push, messages: &[
         names_origin: true,
         max_packet: usize::MAX,
     };
-    let letters = Vec::from_iter(rest.iter().map(|at| envelope.dead_letter(&messages[*at]).0));
-    let outcomes = store(parts, push, letters).await.unwrap_or_else(|why| vec![Err(why)]);
-    let mut failure = None;
-    for (at, outcome) in rest.into_iter().zip(outcomes) {
-        settled[at] = outcome.is_ok();
-        match outcome {
-            Ok(()) => parts.stats.count(Fate::DeadLetter, 1),
-            Err(why) => {
-                failure = Some(format!("a rejected message waits, because its dead letter cannot be kept: {why}"))
-            }
-        }
+    let letters = Vec::from_iter(messages.iter().map(|it| envelope.dead_letter(it).0));
+    let outcomes = store(parts, push, letters).await.unwrap_or_else(|why| vec![Err(why); messages.len()]);
+    let settled = Vec::from_iter(outcomes.iter().map(Result::is_ok));
+    let kept = Vec::from_iter(messages.iter().zip(&settled).filter_map(|(it, is_kept)| is_kept.then_some(it)));
+    parts.stats.count(Fate::DeadLetter, kept.len());
+    if let (Some(topic), Some(broker)) = (&push.target.dead_letter_topic, state.broker(push.broker))
+        && let Some(by) = subscription::admitted(parts, push)
+        && !kept.is_empty()
+    {
+        let limits = (parts.settings)(state, broker);
+        let copy =
+            Envelope { topic, qos: limits.qos().min(QoS::AtLeastOnce), max_packet: limits.max_packet, ..envelope };
+        send::publish(parts, &by, kept.into_iter().map(|it| copy.dead_letter(it).0).collect()).await;
     }
+    let failure = outcomes.into_iter().find_map(Result::err);
+    let failure = failure.map(|why| format!("a rejected message waits, because its dead letter cannot be kept: {why}"));
     Sent::DeadLetters(settled, failure)
 }
 
@@ -79,14 +74,7 @@ pub(super) async fn keep(parts: &Parts, state: &State, push: &Push, messages: &[
 async fn store(parts: &Parts, push: &Push, letters: Vec<Publish>) -> Result<Vec<Result<(), String>>, String> {
     let by = admitted(parts, push).ok_or("the broker was deleted")?;
     let session = ClaimKey { broker: by.broker, client: by.client.clone() };
-    let before = match head(parts, &session).await? {
-        Some(before) => before,
-        None => {
-            // Another lane may begin the session at the same time, and take this connection over.
-            let refusal = parts.local.resume(&by, &queue_topic(push)).await.err().map(|why| why.to_string());
-            head(parts, &session).await?.ok_or_else(|| refusal.unwrap_or_else(|| "its session has ended".to_owned()))?
-        }
-    };
+    let before = open(parts, push, &by).await?;
     if before.size.bytes >= MAX_BYTES {
         return Err(format!("the dead letters have {} MiB; retry or purge them", MAX_BYTES >> 20));
     }
@@ -97,6 +85,17 @@ async fn store(parts: &Parts, push: &Push, letters: Vec<Publish>) -> Result<Vec<
     } else {
         Err("the broker's queues are full".to_owned())
     }
+}
+
+/// Creates the session if it is missing, and returns the state of its queue.
+pub(super) async fn open(parts: &Parts, push: &Push, by: &Admitted) -> Result<BacklogHead, String> {
+    let session = ClaimKey { broker: by.broker, client: by.client.clone() };
+    if let Some(head) = head(parts, &session).await? {
+        return Ok(head);
+    }
+    // Another lane may begin the session at the same time, and take this connection over.
+    let refusal = parts.local.resume(by, &queue_topic(push)).await.err().map(|why| why.to_string());
+    head(parts, &session).await?.ok_or_else(|| refusal.unwrap_or_else(|| "its session has ended".to_owned()))
 }
 
 async fn head(parts: &Parts, session: &ClaimKey) -> Result<Option<BacklogHead>, &'static str> {

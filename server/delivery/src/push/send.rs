@@ -8,7 +8,7 @@ use rookery_broker::mqtt::codec::{Publish, QoS, ReasonCode};
 use rookery_edge::auth::{signing_key, unseal_headers};
 use rookery_edge::local::Published;
 use rookery_edge::outbound::BodyMemory;
-use rookery_metadata::{Broker, Push, PushKind, State};
+use rookery_metadata::{Broker, Push, State};
 
 use super::Parts;
 use super::backlog::Failure;
@@ -120,17 +120,12 @@ pub async fn to_dead_letters(parts: &Parts, state: &State, push: &Push, messages
     // The worker checks a dead letter against the broker's limits, without the exemptions of `by`.
     let limits = (parts.settings)(state, broker);
     let (qos, max_packet) = (limits.qos().min(QoS::AtLeastOnce), limits.max_packet);
-    let is_http = push.target.destination.kind == PushKind::Http;
-    let envelope = Envelope { topic, qos, subscription: push.name.as_str(), error, names_origin: !is_http, max_packet };
+    let envelope = Envelope { topic, qos, subscription: push.name.as_str(), error, names_origin: false, max_packet };
     let (letters, whole): (Vec<_>, Vec<_>) = messages.iter().map(|it| envelope.dead_letter(it)).unzip();
     let (mut settled, mut failure) = (Vec::new(), None);
     // A refusal does not stop the letters behind it, so each outcome counts.
     for (outcome, whole) in publish(parts, &by, letters).await.into_iter().zip(whole) {
-        let fate = match fate_of(&outcome, whole) {
-            // Only HTTP has no queue of its own for such letters.
-            Ok(fate) if !is_http && fate != Fate::DeadLetter => Err("no subscriber has got all of it"),
-            fate => fate,
-        };
+        let fate = fate_of(&outcome, whole);
         settled.push(fate.is_ok());
         match fate {
             Ok(fate) => parts.stats.count(fate, 1),
@@ -141,7 +136,7 @@ pub async fn to_dead_letters(parts: &Parts, state: &State, push: &Push, messages
 }
 
 /// The outcomes of the first letters, at least one. The others were not published.
-async fn publish(parts: &Parts, by: &Admitted, mut letters: Vec<Publish>) -> Vec<Published> {
+pub(super) async fn publish(parts: &Parts, by: &Admitted, mut letters: Vec<Publish>) -> Vec<Published> {
     loop {
         match parts.local.publish(by, letters.clone()).await {
             Ok(outcomes) => return outcomes,

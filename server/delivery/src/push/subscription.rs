@@ -64,6 +64,10 @@ async fn connect(parts: &Arc<Parts>, push: &Push, listed: &Listed) -> (bool, Str
     let Some(by) = admitted(parts, &push) else { return (false, "the broker was deleted".to_owned()) };
     match parts.local.resume(&by, &push.filter).await {
         Ok(session) => {
+            // Later, the broker may be at its limit of sessions. A failure here shows at the first rejected message.
+            if let Some(owner) = dead_letter_queue::admitted(parts, &push) {
+                let _ = dead_letter_queue::open(parts, &push, &owner).await;
+            }
             let why = Delivery::new(parts, push, &by.settings, session, listed).run().await;
             (true, format!("the connection to its session closed: {why}"))
         }
