@@ -98,6 +98,8 @@ impl Level {
     pub const DISK_SIZED_QUEUES: Level = Level(14);
     /// A shard's leader announces the filters of a subscription while it commits them.
     pub const EARLY_FILTERS: Level = Level(14);
+    /// Messages for push subscriptions carry the date of their publish.
+    pub const LONG_STAMPS: Level = Level(14);
     /// The highest level that this binary supports.
     pub const LATEST: Level = Level(14);
 }

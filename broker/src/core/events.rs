@@ -12,7 +12,7 @@ use rookery_shard::worker_api::{EventBatch, EventsPublished};
 use super::routes::Waiter;
 use super::{Core, Effect, View};
 use crate::mqtt::codec::{Forwardable, QoS};
-use crate::mqtt::session::{Message, WillKey};
+use crate::mqtt::session::{Message, WillKey, stamp};
 
 /// The batches that this worker is publishing.
 #[derive(Debug, Default)]
@@ -63,7 +63,8 @@ impl Core {
             return out.push(Effect::EventsPublished(answer));
         }
         let (tenant, properties) = (self.tenants.of(broker), message::properties());
-        if let Some(settings) = view.settings(broker) {
+        let settings = view.settings(broker);
+        if let Some(settings) = &settings {
             // This worker may have no client of the broker.
             self.tenants[tenant].set_strategy(settings.shared_strategy);
         }
@@ -72,6 +73,14 @@ impl Core {
             let topic = message::topic(&event.client);
             let payload = message::payload(event, &view.node_name(event.node), view.wall());
             let mut message = Message::own(&topic, QoS::ExactlyOnce, Forwardable::stored(&properties), &payload);
+            let date = || stamp::Stamp { received: Some(view.wall()), ..stamp::Stamp::default() };
+            let stamped = settings
+                .as_ref()
+                .filter(|it| it.has_long_stamps)
+                .and_then(|it| stamp::added(it, date, &topic, message.properties));
+            if let Some(stamped) = &stamped {
+                message.properties = Forwardable::stored(stamped);
+            }
             message.will = Some(WillKey { name: WillName::of_event(shard, *number), client: None });
             // Later events must not overtake one that has to wait.
             let Some(used) = self.publish_own(now, tenant, &mut message) else { break };

@@ -18,6 +18,8 @@ pub const CONNECTIONS_PER_CLIENT: usize = 10;
 /// Connections that a worker remembers, of all clients together: about 6 MiB, and their user names. Beyond that, it
 /// forgets the client whose last connection ended first.
 const CONNECTIONS: usize = 32_768;
+/// The two clocks are not read at the same instant. Following a smaller difference would put dates out of order.
+const CLOCK_TOLERANCE_MS: u64 = 500;
 
 /// Turns moments into dates.
 #[derive(Debug, Default)]
@@ -29,7 +31,10 @@ pub struct Calendar {
 impl Calendar {
     /// Notes that the wall clock is at `wall` now.
     pub fn set(&mut self, now: Moment, wall: UnixMillis) {
-        self.zero = wall.0.saturating_sub(millis(now));
+        let zero = wall.0.saturating_sub(millis(now));
+        if self.zero == 0 || zero.abs_diff(self.zero) > CLOCK_TOLERANCE_MS {
+            self.zero = zero;
+        }
     }
 
     /// The date of `moment`.

@@ -130,7 +130,8 @@ impl Core {
         if let Some(passed_on) = &passed_on {
             message.properties = Forwardable::stored(passed_on);
         }
-        let stamped = stamp::added(settings, || client.stamp(), topic, message.properties);
+        let stamp = || stamp::Stamp { received: Some(self.calendar.at(now)), ..client.stamp() };
+        let stamped = stamp::added(settings, stamp, topic, message.properties);
         if let Some(stamped) = &stamped {
             message.properties = Forwardable::stored(stamped);
         }

@@ -128,7 +128,7 @@ impl Core {
     ) {
         let settings = view.settings(broker).unwrap_or_default();
         let (packet, owner) = owner::split_off(&will.message);
-        let stamp = Stamp { client: &will.client, ..Stamp::default() };
+        let stamp = Stamp { client: &will.client, received: Some(view.wall()), ..Stamp::default() };
         let stamped = publish_in(&packet).and_then(|it| encoded(&it, it.topic, (&settings, stamp), Forwarded::All));
         let will = FiringWill { message: stamped.unwrap_or(packet), ..will.clone() };
         self.on_will(now, token, broker, (&will, owner), settings.hook.as_deref(), out);

@@ -166,7 +166,7 @@ impl Client {
             client: &self.admitted.client,
             user: user.unwrap_or_default(),
             ingest: self.admitted.ingest(),
-            message_id: None,
+            ..Stamp::default()
         }
     }
 

@@ -61,8 +61,12 @@ impl Core {
         allow::topic_of_broker(message.topic, &settings)?;
         // Only the caller knows the publisher, and has removed the properties that are reserved for hubs.
         let forwarded = if settings.forward_user_properties { Forwarded::All } else { Forwarded::Nothing };
-        let stamp =
-            Stamp { client: &publish.client, user: publish.user.as_deref().unwrap_or_default(), ..Stamp::default() };
+        let stamp = Stamp {
+            client: &publish.client,
+            user: publish.user.as_deref().unwrap_or_default(),
+            received: Some(view.wall()),
+            ..Stamp::default()
+        };
         let packet = encoded(&message, message.topic, (&settings, stamp), forwarded).ok_or(INVALID)?;
         if !self.held.has_room(broker, packet.len()) || self.has_memory_limit(broker) {
             return Err(FULL);

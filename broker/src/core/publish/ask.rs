@@ -51,7 +51,8 @@ impl Core {
         let ingest = client.admitted().ingest().map(|ingest| (ingest, client.stamp().user.into()));
         let owner = client.admitted().ownership.owner;
         let will_qos = client.will_qos_for(topic, publish.qos);
-        let Some(packet) = encoded(publish, topic, (&settings, client.stamp()), super::forwarded(client)) else {
+        let stamp = Stamp { received: Some(self.calendar.at(now)), ..client.stamp() };
+        let Some(packet) = encoded(publish, topic, (&settings, stamp), super::forwarded(client)) else {
             self.stats.impossible("a publish that cannot be encoded");
             return Ok(Taken::Yes);
         };

@@ -89,6 +89,8 @@ pub struct Settings {
     pub pushed: Vec<String>,
     /// Whether the destination of a push subscription is an ingest.
     pub pushes_to_ingest: bool,
+    /// Whether all nodes can read [long stamps](super::stamp).
+    pub has_long_stamps: bool,
     /// Whether the broker is a hub.
     pub is_hub: bool,
     /// The operator's ceilings.
@@ -224,6 +226,7 @@ impl Default for Settings {
             writes_link_notes: false,
             pushed: Vec::new(),
             pushes_to_ingest: false,
+            has_long_stamps: false,
             is_hub: false,
         }
     }

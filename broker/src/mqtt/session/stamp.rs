@@ -1,9 +1,9 @@
 //! Tells push subscriptions who has published a message. The *stamp* is a user property in front of a message's own
 //! properties, so it travels through other nodes and queues. Only the session of a push subscription passes it on.
 //!
-//! The short stamp has only the client ID. Nodes of 0.2.0 do not know the long one, so only brokers with a newer kind of
-//! destination use it.
+//! The short stamp has only the client ID. Nodes of 0.2.0 do not know the long one, so it is used once all nodes are upgraded.
 
+use rookery_base::clock::UnixMillis;
 use rookery_base::ids::IngestId;
 use rookery_base::topics::matches;
 
@@ -26,6 +26,8 @@ pub struct Stamp<'a> {
     pub ingest: Option<IngestId>,
     /// The ID that the message had before it became a dead letter.
     pub message_id: Option<u128>,
+    /// The date at which the broker received the message. The time in a queue is no date, and a restore may change it.
+    pub received: Option<UnixMillis>,
 }
 
 impl<'a> Stamp<'a> {
@@ -34,19 +36,21 @@ impl<'a> Stamp<'a> {
         if name != LONG_NAME {
             return (name == NAME).then_some(Self { client: value, ..Self::default() });
         }
-        let mut parts = value.splitn(4, ':');
+        let mut parts = value.splitn(5, ':');
         let ingest = parts.next()?.parse().ok().map(IngestId);
         let message_id = parts.next()?.parse().ok();
+        let received = parts.next()?.parse().ok().map(UnixMillis);
         let client_bytes = parts.next()?.parse().ok()?;
         let (client, user) = parts.next()?.split_at_checked(client_bytes)?;
-        Some(Self { client, user, ingest, message_id })
+        Some(Self { client, user, ingest, message_id, received })
     }
 
     /// The value of the property [`LONG_NAME`].
     pub fn long_value(&self) -> String {
         let ingest = self.ingest.map(|id| id.0.to_string()).unwrap_or_default();
         let message_id = self.message_id.map(|id| id.to_string()).unwrap_or_default();
-        format!("{ingest}:{message_id}:{}:{}{}", self.client.len(), self.client, self.user)
+        let received = self.received.map(|at| at.0.to_string()).unwrap_or_default();
+        format!("{ingest}:{message_id}:{received}:{}:{}{}", self.client.len(), self.client, self.user)
     }
 }
 
@@ -75,8 +79,8 @@ fn stamped(settings: &Settings, stamp: &Stamp<'_>, topic: &str, properties: Forw
     let with = |head: &[u8], value: &str| {
         [head, &(value.len() as u16).to_be_bytes(), value.as_bytes(), first, second, third].concat()
     };
-    let is_long = settings.pushes_to_ingest && (!stamp.user.is_empty() || stamp.ingest.is_some());
-    Some(if is_long { with(LONG_HEAD, &stamp.long_value()) } else { with(HEAD, stamp.client) })
+    let stamp = Stamp { user: if settings.pushes_to_ingest { stamp.user } else { "" }, ..*stamp };
+    Some(if settings.has_long_stamps { with(LONG_HEAD, &stamp.long_value()) } else { with(HEAD, stamp.client) })
 }
 
 #[inline]

@@ -11,7 +11,7 @@ use rookery_broker::mqtt::session::stamp::Stamp;
 use rookery_shard::SEND_WINDOW;
 use serde::{Serialize, Serializer};
 
-/// A UUID of version 7. It has the time when the message was queued, 32 bits of its position, and 42 bits of a hash of
+/// A UUID of version 7. It has the time when the message was received, 32 bits of its position, and 42 bits of a hash of
 /// the subscription and the content. All releases must compute the same value.
 ///
 /// Time and position are replicated, and are in backups. So every delivery of a message has the same ID. Positions are
@@ -26,7 +26,7 @@ impl MessageId {
         Self((u128::from(high) << 64) | u128::from(low))
     }
 
-    /// When the message was first queued.
+    /// When the message was first received.
     pub fn time(self) -> UnixMillis {
         UnixMillis((self.0 >> 80) as u64)
     }
@@ -97,12 +97,15 @@ impl Reader {
             None => (self.count, now, self.random),
         };
         let content = mix(name_hash(&message.topic) ^ payload_hash(&message.payload));
-        let id = MessageId::new(queued_on, position, salt ^ content);
-        let mut taken = Taken { id, number: self.count, queued_on, taken_on: now, ..Taken::default() };
         let properties = &mut message.properties.user_properties;
-        if let Some(stamp) = properties.first().and_then(|(name, value)| Stamp::parse(name, value)) {
+        let stamp = properties.first().and_then(|(name, value)| Stamp::parse(name, value));
+        let received = stamp.and_then(|it| it.received);
+        let id = MessageId::new(received.unwrap_or(queued_on), position, salt ^ content);
+        let mut taken =
+            Taken { id, number: self.count, queued_on: received.unwrap_or(now), taken_on: now, ..Taken::default() };
+        if let Some(stamp) = stamp {
             taken.id = stamp.message_id.map_or(id, MessageId);
-            taken.client = Some(stamp.client.to_owned());
+            taken.client = (!stamp.client.is_empty()).then(|| stamp.client.to_owned());
             stamp.user.clone_into(&mut taken.user);
             taken.ingest = stamp.ingest;
             properties.remove(0);
@@ -150,6 +153,17 @@ mod tests {
     }
 
     #[test]
+    fn the_id_has_the_date_of_the_publish_whatever_the_cluster_time_is() {
+        let [before_restore, after_restore] = ["5.1000", "5.3601000"].map(|place| {
+            let stamp = Stamp { received: Some(UnixMillis(77)), ..Stamp::default() };
+            let mut message = queued(place, "a");
+            message.properties.user_properties.insert(0, (LONG_NAME.into(), stamp.long_value()));
+            id(1, 1, message)
+        });
+        assert_eq!((before_restore, before_restore.time()), (after_restore, UnixMillis(77)));
+    }
+
+    #[test]
     fn a_position_that_is_used_again_gets_another_id() {
         let all = [(1, "5.1000", "a"), (1, "6.1000", "a"), (1, "5.1001", "a"), (1, "5.1000", "b"), (2, "5.1000", "a")];
         assert_eq!(BTreeSet::from(all.map(|(push, place, payload)| id(push, 1, queued(place, payload)))).len(), 5);
@@ -166,7 +180,7 @@ mod tests {
 
     #[test]
     fn a_long_stamp_survives_separators_in_its_names() {
-        let stamp = Stamp { client: "1:a", user: ":b", ingest: Some(IngestId(3)), message_id: Some(4) };
+        let stamp = Stamp { client: "1:a", user: ":b", ingest: Some(IngestId(3)), message_id: Some(4), received: None };
         let mut message = queued("5.1000", "a");
         message.properties.user_properties.insert(0, (LONG_NAME.into(), stamp.long_value()));
         let taken = Reader::new(PushId(1), 1).read(message, UnixMillis(0));

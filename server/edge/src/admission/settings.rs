@@ -6,6 +6,7 @@ mod tests;
 use std::sync::Arc;
 
 use rookery_base::ids::BrokerId;
+use rookery_base::level::Level;
 use rookery_base::limits::USUAL_PACKET_BYTES;
 use rookery_broker::core::{Ceilings, HookTopics, QoS, Settings, UserNameRule, WillPolicy};
 use rookery_broker::mqtt::session::hub;
@@ -27,6 +28,7 @@ pub fn settings_of(state: &State, broker: &Broker) -> Settings {
         max_packet: if adds_headers { limit.max(hub::PACKET_BYTES) } else { limit },
         pushed: pushes.map(|it| it.filter.clone()).collect(),
         pushes_to_ingest: state.pushes_of(broker.id).any(|it| it.target.destination.kind == PushKind::Ingest),
+        has_long_stamps: state.level() >= Level::LONG_STAMPS,
         hook: hook_topics(state, broker),
         queues,
         ceilings: ceilings_of(state, broker.id),
