@@ -43,7 +43,7 @@ pub async fn plan(
 ) -> ApiResult<admin::PlanDefinitionsReply> {
     let caller = call.read(Access::USER).await?;
     let too_large = |why: String| ApiError::new(ApiErrorKind::LimitReached, format!("{why}: split the file"));
-    let deadline = tokio::time::Instant::now() + PLAN_DEADLINE;
+    let deadline = tokio::time::sleep(PLAN_DEADLINE);
     let permit = tokio::time::timeout(PLAN_DEADLINE / 2, caller.dry_run_permit()).await;
     let busy = "the node is checking too many other files: try again later";
     let _permit = permit.map_err(|_| ApiError::new(ApiErrorKind::LimitReached, busy))?;
@@ -73,9 +73,12 @@ pub async fn plan(
         }
         Ok(reply)
     };
-    let planned = tokio::time::timeout_at(deadline, planning).await;
+    let planned = tokio::select! {
+        planned = planning => Some(planned),
+        () = deadline => None,
+    };
     plan.record_guesses().await?;
-    planned.map_err(|_| too_large(format!("the check took more than {} s", PLAN_DEADLINE.as_secs())))?
+    planned.ok_or_else(|| too_large(format!("the check took more than {} s", PLAN_DEADLINE.as_secs())))?
 }
 
 pub async fn apply(call: Call, r: admin::ApplyDefinitionsRequest) -> ApiResult<admin::ApplyDefinitionsReply> {
