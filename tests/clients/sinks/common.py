@@ -126,3 +126,4 @@ class PushTest(unittest.TestCase):
         errors = dict(self.dead_letter() for _ in expected)
         for payload, why in expected.items():
             self.assertIn(why, errors[payload])
+        self.assertGreaterEqual(self.push("describe")["dead_letters"], len(expected), "the topic gets only copies")
