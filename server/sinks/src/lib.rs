@@ -4,7 +4,7 @@
 //! 2. Only a message's own content makes it [`Rejected`]. Every other failure is an [`Outage`].
 //! 3. Every socket comes from the caller's [`Network`], also for addresses that a server names.
 //! 4. The server belongs to a tenant. Each wait has a time limit, and each response a size limit.
-//! 5. Nothing runs between calls. A call owns the connections that it uses, so cancelling it closes them.
+//! 5. Nothing runs between calls. Cancelling a call closes the connections that it was using.
 
 mod connector;
 pub mod kafka;

@@ -19,7 +19,7 @@ use crate::operations::bad_start::settings;
 
 const MESSAGES: usize = 40;
 
-/// A web server. It notes the messages even while it responds that it is down.
+/// A webhook that records every message, including those that it answers with an error.
 #[derive(Default)]
 struct Server {
     is_up: bool,

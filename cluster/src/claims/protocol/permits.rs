@@ -1,7 +1,7 @@
 //! Decides who may add a session or filters to a broker that is near its limits.
 //!
 //! A node works in rounds for each broker: it counts in all shards, gives permits, and waits for their outcomes. Other
-//! nodes may do the same meanwhile, so one round gives away only this node's part of what is free.
+//! nodes may do the same meanwhile, so each round grants only this node's share of the free capacity.
 
 use std::collections::BTreeMap;
 

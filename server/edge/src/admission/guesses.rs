@@ -29,7 +29,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 
 const _: () = assert!(PATIENCE.as_secs() + TURN.as_secs() + PAUSE.as_secs() < CHECK_DEADLINE.as_secs());
 
-/// Logins whose wrong passwords count together: those of one user from one network, or those of one known client there.
+/// The key for counting wrong passwords: a user and a network. A client that has logged in before has its own key.
 #[derive(Clone, Copy)]
 pub(super) struct Source {
     broker: BrokerId,

@@ -63,7 +63,7 @@ struct Accepted {
     _handshake: Option<Counted>,
 }
 
-/// A connection whose next request is for another server than its last one.
+/// A reused HTTP connection, handed back to the listener because its next request needs a different handler.
 struct Returned {
     visit: Visit,
     caller: Caller,

@@ -67,7 +67,7 @@ pub(super) async fn shake(
 }
 
 /// As [`shake`], for a connection that an HTTP server has returned with the whole head of a request. That request may be
-/// from another tenant, so `charge` replaces the earlier one.
+/// from another tenant, so `charge` replaces the connection's previous charge.
 pub(super) async fn shake_again(
     mut visit: Visit,
     charge: Charge,

@@ -15,7 +15,7 @@ use crate::cli::Failure;
 use crate::cli::connect::{Api, ApiOptions};
 use crate::cli::terminal::progress;
 
-/// Below this number, new users are created one by one, so that the audit log has their names.
+/// Minimum number of new users for a batch. Fewer are created individually, so the audit log names each one.
 const MIN_BATCH: usize = 10;
 const MAX_BATCH: usize = 500;
 /// Hashing one password can take half a second.

@@ -38,7 +38,7 @@ impl Unit {
         }
     }
 
-    /// The number with the largest unit that divides it, if there is one.
+    /// Formats `number` in the largest unit that divides it evenly, such as `2h` for 7200 seconds. `None` if no unit does.
     pub fn format(self, number: u64) -> Option<String> {
         let units: &[(u64, &str)] = match self {
             Self::Seconds if number > MAX_SECONDS => &[],
