@@ -187,6 +187,11 @@ impl State {
         self.pushes.range((broker, PushId(0))..=(broker, PushId(u128::MAX))).map(|(_, push)| push)
     }
 
+    /// One of the push subscriptions that deliver to `ingest`.
+    pub fn push_to(&self, ingest: &crate::Ingest) -> Option<&Arc<Push>> {
+        self.pushes_of(ingest.broker).find(|push| push.target.url.strip_prefix("ingest:") == Some(ingest.name.as_str()))
+    }
+
     /// The push subscription with this ID.
     pub fn push(&self, broker: BrokerId, id: PushId) -> Option<&Arc<Push>> {
         self.pushes.get(&(broker, id))

@@ -247,7 +247,10 @@ pub(super) async fn put_all(log: &Log, store: &dyn Store, (objects, _memory): Ch
 
 /// The first segment of the log has its marker.
 async fn finish(log: &Arc<Log>, sealed: Sealed, Uploaded { marker, is_damaged }: Uploaded) -> Result<(), String> {
-    let (Sealed { id, stage, bytes, is_copied, plan, .. }, parts) = (sealed, &log.shared.parts);
+    let Sealed { id, stage, bytes, is_copied, is_inherited, plan, .. } = sealed;
+    let parts = &log.shared.parts;
+    // An earlier run may have copied the segment for a push subscription that no longer exists.
+    let is_copied = is_copied || (is_inherited && id.node == parts.incarnation.node);
     let removed = blocking(log, move |log| {
         let files = &log.shared.files;
         if is_damaged {

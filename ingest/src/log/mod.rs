@@ -56,6 +56,8 @@ pub trait Node: Send + Sync + 'static {
     fn store(&self, ingest: &Ingest) -> Result<Arc<dyn Store>, String>;
     /// Free bytes on the disk of the logs, beyond its reserve.
     fn spare_bytes(&self) -> u64;
+    /// Whether frames need a copy on a second node, even without the setting `replicated`.
+    fn requires_copies(&self, ingest: &Ingest) -> bool;
     /// The live peers, with the preferred holder of copies first.
     fn others(&self) -> Vec<NodeId>;
     /// Whether a node was removed from the cluster for good.
@@ -64,6 +66,11 @@ pub trait Node: Send + Sync + 'static {
     fn copy(&self, to: NodeId, request: CopyRequest) -> BoxFuture<'static, Result<(), String>>;
     /// Has another node call [`Logs::release`], if it can be reached. Ends within a time limit.
     fn release(&self, to: NodeId, through: SegmentName) -> BoxFuture<'static, ()>;
+}
+
+/// Whether a second node must have each frame before it is acknowledged.
+fn is_replicated(node: &dyn Node, ingest: &Ingest) -> bool {
+    ingest.settings.replicated || node.requires_copies(ingest)
 }
 
 /// What the logs are started with.

@@ -348,7 +348,7 @@ impl Log {
 }
 
 fn inherited(shared: &Shared, id: SegmentId, stage: Stage, bytes: u64, plan: Arc<Ingest>) -> Sealed {
-    let is_copied = plan.settings.replicated && id.node == shared.parts.incarnation.node;
+    let is_copied = super::is_replicated(&*shared.parts.node, &plan) && id.node == shared.parts.incarnation.node;
     let clock = &shared.parts.clock;
     let age_ms = shared.files.first_time(id, stage).map_or(0, |first| clock.wall().0.saturating_sub(first.0));
     Sealed { id, stage, bytes, plan, since: clock.now(), age_ms, is_inherited: true, is_copied }

@@ -10,12 +10,12 @@ use rookery_base::clock::Moment;
 use rookery_base::disk::DiskFile;
 use rookery_base::ids::NodeId;
 use rookery_base::names::named;
-use rookery_metadata::IngestSettings;
+use rookery_metadata::Ingest;
 use rookery_proto::ingest::CopyRequest;
 
 use super::files::{SegmentId, Stage};
 use super::state::{Entry, MAX_SEALED, Sealed};
-use super::{Log, Parts};
+use super::{Log, Parts, is_replicated};
 use crate::frame;
 
 /// One write takes no further frame once it has this many bytes. With the largest frame, it fits into a call to a node.
@@ -78,12 +78,11 @@ impl Writer<'_> {
     fn turn(&mut self) -> bool {
         let is_closed = self.gather();
         let record = self.log.record();
-        let settings = &record.settings;
-        if self.is_due(settings) {
+        if self.is_due(&record) {
             self.seal();
         }
         if !self.entries.is_empty() {
-            match self.write(settings) {
+            match self.write(&record) {
                 Ok(()) => self.misses = 0,
                 Err(failure) => self.fail(failure, is_closed),
             }
@@ -95,7 +94,7 @@ impl Writer<'_> {
     fn gather(&mut self) -> bool {
         let record = self.log.record();
         let mut state = self.log.state.lock();
-        let is_idle = self.entries.is_empty() && !self.is_due(&record.settings);
+        let is_idle = self.entries.is_empty() && !self.is_due(&record);
         if is_idle && state.waiting.is_empty() && !state.is_closed {
             state.writer_has_frames = false;
             match self.open.as_ref().map(|open| open.since + Duration::from_millis(record.settings.seal_age_ms)) {
@@ -108,23 +107,24 @@ impl Writer<'_> {
         state.is_closed
     }
 
-    fn is_due(&self, settings: &IngestSettings) -> bool {
+    fn is_due(&self, record: &Ingest) -> bool {
+        let settings = &record.settings;
         self.open.as_ref().is_some_and(|open| {
             open.bytes >= settings.seal_bytes.min(self.parts.backlog_bytes).min(self.log.shared.quotas.largest_segment)
                 || self.parts.clock.now().since(open.since) >= Duration::from_millis(settings.seal_age_ms)
-                || open.holder.is_some() != settings.replicated
+                || open.holder.is_some() != is_replicated(&*self.parts.node, record)
                 || self.entries.is_empty() && self.log.shared.is_emptying()
         })
     }
 
     /// Writes some of the frames to the open segment and its copy, and tells those whose frames are all written.
-    fn write(&mut self, settings: &IngestSettings) -> Result<(), Failure> {
+    fn write(&mut self, record: &Ingest) -> Result<(), Failure> {
         let open = match self.open.take() {
             Some(open) => open,
-            None => self.begin(settings)?,
+            None => self.begin(record)?,
         };
         let open = self.open.insert(open);
-        let room = settings.seal_bytes.saturating_sub(open.bytes).clamp(1, WRITE_BYTES);
+        let room = record.settings.seal_bytes.saturating_sub(open.bytes).clamp(1, WRITE_BYTES);
         let (frames, count) = first_frames(&self.entries, room as usize);
         self.log.check_room(frames.len() as u64).map_err(Failure::Disk)?;
         let copying = open.holder.map(|holder| {
@@ -160,8 +160,9 @@ impl Writer<'_> {
         }
     }
 
-    fn begin(&mut self, settings: &IngestSettings) -> Result<Open, Failure> {
-        let holder = settings.replicated.then(|| self.holder().ok_or(Failure::Alone)).transpose()?;
+    fn begin(&mut self, record: &Ingest) -> Result<Open, Failure> {
+        let needs_copy = is_replicated(&*self.parts.node, record);
+        let holder = needs_copy.then(|| self.holder().ok_or(Failure::Alone)).transpose()?;
         // Each failed copy may leave an empty segment, although the log is full.
         if self.log.state.lock().sealed.len() >= 2 * MAX_SEALED {
             return Err(Failure::Disk(io::Error::other("too many segments wait")));

@@ -282,3 +282,36 @@ fn the_copy_of_a_first_write_that_failed_is_not_delivered_too() {
     world.start(2, &disks[1]).until(|it| it.copied_bytes == 0 && it.backlog_bytes == 0);
     assert_eq!(world.delivered(), ["1"]);
 }
+
+#[test]
+fn required_copies_begin_with_the_next_frame_and_outlast_their_node() {
+    let world = World::new(|_| ());
+    let disks = [1, 2].map(MemDisk::new);
+    world.change(|facts| facts.puts_left = Some(0));
+    let first = world.start(1, &disks[0]);
+    assert_eq!(first.post("alone"), Ok(()));
+    let second = world.start(2, &disks[1]);
+    world.change(|facts| facts.requires_copies = true);
+    assert_eq!(first.post("copied"), Ok(()));
+    first.stop();
+    world.change(|facts| facts.puts_left = None);
+    world.change(|facts| _ = facts.removed.insert(NodeId(1)));
+    second.until(|it| it.delivered_segments == 1);
+    assert_eq!(world.delivered(), ["copied"]);
+}
+
+#[test]
+fn a_copy_that_is_no_longer_required_is_released_after_a_restart() {
+    let world = World::new(|_| ());
+    let disks = [1, 2].map(MemDisk::new);
+    world.change(|facts| (facts.puts_left, facts.requires_copies) = (Some(0), true));
+    let first = world.start(1, &disks[0]);
+    let second = world.start(2, &disks[1]);
+    assert_eq!(first.post("1"), Ok(()));
+    second.until(|it| it.copied_bytes > 0);
+    first.stop();
+    world.change(|facts| (facts.puts_left, facts.requires_copies) = (None, false));
+    let _first = world.start(1, &disks[0]);
+    second.until(|it| it.copied_bytes == 0);
+    assert_eq!(world.delivered(), ["1"]);
+}

@@ -29,6 +29,7 @@ pub const FOLDER: &str = "/data/ingest";
 
 #[derive(Default)]
 pub struct Facts {
+    pub requires_copies: bool,
     pub ingest: Option<Arc<Ingest>>,
     /// These IDs are further ingests like it, in the same namespace.
     pub more: BTreeSet<IngestId>,
@@ -244,6 +245,10 @@ impl Node for Seen {
     fn spare_bytes(&self) -> u64 {
         drop(self.world.disk_works.lock());
         self.world.facts.lock().spare_bytes.unwrap_or(u64::MAX)
+    }
+
+    fn requires_copies(&self, _: &Ingest) -> bool {
+        self.world.facts.lock().requires_copies
     }
 
     fn others(&self) -> Vec<NodeId> {

@@ -63,6 +63,18 @@ async fn publish_all(cluster: &Cluster, node: u64) {
     }
 }
 
+async fn an_ingest_is_replicated_and_stays_while_it_is_a_destination(cluster: &Cluster) {
+    admin(cluster, "ingest create archive --seal-age 10m").await;
+    admin(cluster, "push create i --filter archived --ingest archive").await;
+    let mut client = connect(cluster, 1, &credentials(cluster)[0]).await;
+    assert_eq!(publish(&mut client, "archived", "1".into()).await, ReasonCode::SUCCESS);
+    shows(cluster, 1, "ingest status archive", |it| it["copied_bytes"].as_u64() > Some(0)).await;
+    let said = try_admin(cluster, 1, "ingest delete archive").await.expect_err("is in use");
+    assert!(said.contains("push subscription i delivers to ingest archive"), "{said}");
+    admin(cluster, "push delete i").await;
+    admin(cluster, "ingest delete archive").await;
+}
+
 #[tokio::test]
 #[ignore = "cluster: starts real nodes"]
 async fn ids_outlast_a_dead_node_and_a_restore_and_are_not_used_again() {
@@ -75,9 +87,7 @@ async fn ids_outlast_a_dead_node_and_a_restore_and_are_not_used_again() {
     let said = try_admin(&cluster, 1, &format!("{create} --check")).await.expect_err("it is down");
     assert!(said.contains("status 503"), "{said}");
 
-    admin(&cluster, "ingest create alone").await;
-    let said = try_admin(&cluster, 1, "push create i --filter t --ingest alone").await.expect_err("has no copies");
-    assert!(said.contains("--replicated"), "{said}");
+    an_ingest_is_replicated_and_stays_while_it_is_a_destination(&cluster).await;
 
     let made =
         admin(&cluster, &format!("{create} --lanes 4 --on-outage wait --attempts 2 --dead-letter-topic dead")).await;

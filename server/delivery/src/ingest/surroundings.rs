@@ -99,6 +99,12 @@ impl Node for Surroundings {
         SystemDisk.space(&self.data).map_or(u64::MAX, |(free, size)| free.saturating_sub(disk_reserve(size)))
     }
 
+    /// The messages of a push subscription leave a replicated queue, and must still survive the loss of a node.
+    fn requires_copies(&self, ingest: &Ingest) -> bool {
+        let view = self.metadata.view();
+        view.push_to(ingest).is_some() && view.nodes().count() > 1
+    }
+
     fn others(&self) -> Vec<NodeId> {
         let view = self.metadata.view();
         let mut others: Vec<NodeId> = view.live_set().keys().copied().collect();

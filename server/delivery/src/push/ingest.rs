@@ -1,4 +1,5 @@
-//! Sends one batch of a push subscription to this node's log of an ingest.
+//! Sends one batch of a push subscription to this node's log of an ingest. In a cluster, that log keeps a copy on a
+//! second node.
 
 use std::sync::Arc;
 
@@ -16,15 +17,9 @@ fn find<'a>(state: &'a State, push: &Push) -> Result<&'a Arc<Ingest>, String> {
     state.find_ingest(push.broker, &name).map_err(|_| format!("the broker has no ingest {name}"))
 }
 
-/// Checks that the ingest exists, and is as safe from the loss of a node as the queue that the messages leave.
+/// Checks that the ingest exists.
 pub fn check(state: &State, push: &Push) -> Result<(), String> {
-    let Ingest { name, settings, .. } = &**find(state, push)?;
-    if !settings.replicated && state.nodes().count() > 1 {
-        return Err(format!(
-            "ingest {name} would lose messages with a node: run `rookery ingest update {name} --replicated` first"
-        ));
-    }
-    Ok(())
+    find(state, push).map(drop)
 }
 
 /// Returns the rejected messages once the others are on the disk, or why the log is unavailable.

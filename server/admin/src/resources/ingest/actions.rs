@@ -79,12 +79,6 @@ pub async fn update(call: Call, r: ChangeIngestRequest) -> ApiResult<ingest::Ing
     let (patch, target) = (patch(&r)?, IngestRef::parse(&r.ingest.clone().unwrap_or_default())?);
     let caller = target.change(call, "update ingest", &changes(&r, &patch)).await?;
     let old = target.find(&caller)?;
-    if patch.replicated == Some(false) && old.settings.replicated && caller.state.nodes().count() > 1 {
-        let url = format!("ingest:{}", old.name);
-        if let Some(push) = caller.state.pushes_of(old.broker).find(|push| push.target.url == url) {
-            return Err(ApiError::precondition(format!("replicated: push subscription {} relies on it", push.name)));
-        }
-    }
     let (id, patch) = (old.id, Box::new(completed(&caller, old.id, patch, &r)?));
     if r.check {
         let destination = patch.destination.as_ref().unwrap_or(&old.settings.destination);
@@ -93,6 +87,14 @@ pub async fn update(call: Call, r: ChangeIngestRequest) -> ApiResult<ingest::Ing
     let now = caller.apply(|| Ok(CommandBody::Ingest(IngestChange::Update { id, patch }))).await?;
     let record = target.find(&now)?;
     let mut reply = message(&now, record);
+    if r.replicated == Some(false)
+        && now.state.nodes().count() > 1
+        && let Some(push) = now.state.push_to(record)
+    {
+        reply
+            .warnings
+            .push(format!("the ingest stays replicated while push subscription {} delivers to it", push.name));
+    }
     if r.destination.is_some() {
         reply.warnings.extend(trial::warnings(&now, record, r.check).await);
     }
@@ -102,7 +104,17 @@ pub async fn update(call: Call, r: ChangeIngestRequest) -> ApiResult<ingest::Ing
 pub async fn delete(call: Call, r: IngestRequest) -> ApiResult<()> {
     let target = IngestRef::parse(&r)?;
     let caller = target.change(call, "delete ingest", "").await?;
-    caller.restrict(|| Ok(CommandBody::Ingest(IngestChange::Delete { id: target.find(&caller)?.id }))).await
+    let command = || {
+        let ingest = target.find(&caller)?;
+        if let Some(push) = caller.state.push_to(ingest) {
+            return Err(ApiError::precondition(format!(
+                "push subscription {} delivers to ingest {}: delete the subscription or change its destination first",
+                push.name, ingest.name
+            )));
+        }
+        Ok(CommandBody::Ingest(IngestChange::Delete { id: ingest.id }))
+    };
+    caller.restrict(command).await
 }
 
 pub async fn set_view(call: Call, r: IngestRequest) -> ApiResult<ingest::Ingest> {

@@ -27,6 +27,7 @@ view!(ingest::Ingest as "Ingest", |it| {
     s3_profile = OrNull(to(it).profile),
     seal_age_ms,
     seal_bytes,
+    /// In a cluster, the destination of a push subscription is replicated even without this setting.
     replicated,
     outputs,
     /// Each as `NAME/vVERSION`.
