@@ -3,6 +3,8 @@
 //!
 //! The short stamp has only the client ID. Nodes of 0.2.0 do not know the long one, so it is used once all nodes are upgraded.
 
+use std::fmt::{self, Write as _};
+
 use rookery_base::clock::UnixMillis;
 use rookery_base::ids::IngestId;
 use rookery_base::topics::matches;
@@ -14,6 +16,8 @@ use crate::mqtt::codec::Forwardable;
 /// Each of the two properties up to its value.
 const HEAD: &[u8; 16] = b"\x26\x00\x0drookery-stamp";
 const LONG_HEAD: &[u8; 16] = b"\x26\x00\x0drookery-ident";
+/// Maximum size of the four numbers in a long stamp, with their colons.
+const NUMBERS_BYTES: usize = 20 + 39 + 20 + 5 + 4;
 
 /// What a stamp says about a message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -47,11 +51,28 @@ impl<'a> Stamp<'a> {
 
     /// The value of the property [`LONG_NAME`].
     pub fn long_value(&self) -> String {
-        let ingest = self.ingest.map(|id| id.0.to_string()).unwrap_or_default();
-        let message_id = self.message_id.map(|id| id.to_string()).unwrap_or_default();
-        let received = self.received.map(|at| at.0.to_string()).unwrap_or_default();
-        format!("{ingest}:{message_id}:{received}:{}:{}{}", self.client.len(), self.client, self.user)
+        self.long_value_with_room(0)
     }
+
+    /// Allocates once, with room for `spare` further bytes.
+    fn long_value_with_room(&self, spare: usize) -> String {
+        let mut value = String::with_capacity(NUMBERS_BYTES + self.client.len() + self.user.len() + spare);
+        push_number(&mut value, self.ingest.map(|id| id.0));
+        push_number(&mut value, self.message_id);
+        push_number(&mut value, self.received.map(|at| at.0));
+        push_number(&mut value, Some(self.client.len()));
+        value.push_str(self.client);
+        value.push_str(self.user);
+        value
+    }
+}
+
+fn push_number(value: &mut String, number: Option<impl fmt::Display>) {
+    if let Some(number) = number {
+        // Writing to a string cannot fail.
+        let _ = write!(value, "{number}");
+    }
+    value.push(':');
 }
 
 /// The properties with a stamp, if the message needs one. It also does if its publisher has used the name: then nobody takes
@@ -76,11 +97,19 @@ fn stamped(settings: &Settings, stamp: &Stamp<'_>, topic: &str, properties: Forw
         return None;
     }
     let [first, second, third] = *properties.parts();
-    let with = |head: &[u8], value: &str| {
-        [head, &(value.len() as u16).to_be_bytes(), value.as_bytes(), first, second, third].concat()
-    };
+    if !settings.has_long_stamps {
+        let length = (stamp.client.len() as u16).to_be_bytes();
+        return Some([&HEAD[..], &length, stamp.client.as_bytes(), first, second, third].concat());
+    }
     let stamp = Stamp { user: if settings.pushes_to_ingest { stamp.user } else { "" }, ..*stamp };
-    Some(if settings.has_long_stamps { with(LONG_HEAD, &stamp.long_value()) } else { with(HEAD, stamp.client) })
+    let spare = LONG_HEAD.len() + 2 + first.len() + second.len() + third.len();
+    let mut bytes = stamp.long_value_with_room(spare).into_bytes();
+    let length = (bytes.len() as u16).to_be_bytes();
+    bytes.splice(..0, LONG_HEAD.iter().copied().chain(length));
+    for part in [first, second, third] {
+        bytes.extend_from_slice(part);
+    }
+    Some(bytes)
 }
 
 #[inline]
@@ -96,5 +125,31 @@ pub fn removed(properties: Forwardable<'_>) -> Forwardable<'_> {
             properties.after(HEAD.len() + 2 + usize::from(u16::from_be_bytes([high, low])))
         }
         _ => properties,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_longest_stamp_and_the_properties_share_one_allocation() {
+        let settings =
+            Settings { pushed: vec!["#".into()], has_long_stamps: true, pushes_to_ingest: true, ..Settings::default() };
+        let stamp = Stamp {
+            client: "a:b",
+            user: "ann",
+            ingest: Some(IngestId(u64::MAX)),
+            message_id: Some(u128::MAX),
+            received: Some(UnixMillis(u64::MAX)),
+        };
+        let own = b"\x26\x00\x04name\x00\x05value";
+        let mut bytes = Vec::new();
+        let counted =
+            allocation_counter::measure(|| bytes = added(&settings, || stamp, "t", Forwardable::stored(own)).unwrap());
+        assert_eq!(counted.count_total, 1);
+        assert_eq!(removed(Forwardable::stored(&bytes)).parts().concat(), own);
+        let value = str::from_utf8(&bytes[LONG_HEAD.len() + 2..bytes.len() - own.len()]).unwrap();
+        assert_eq!(Stamp::parse(LONG_NAME, value), Some(stamp));
     }
 }
