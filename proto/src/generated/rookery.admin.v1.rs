@@ -2007,8 +2007,9 @@ pub struct PushSubscription {
     #[prost(string, tag = "30")]
     pub on_outage: ::prost::alloc::string::String,
     /// The rejected messages that it keeps, and the client ID of the session that has them. Not for HTTP.
-    #[prost(uint64, tag = "40")]
-    pub dead_letters: u64,
+    /// The count is unset while the shard of that session has no leader.
+    #[prost(uint64, optional, tag = "40")]
+    pub dead_letters: ::core::option::Option<u64>,
     #[prost(string, tag = "41")]
     pub dead_letter_session: ::prost::alloc::string::String,
 }

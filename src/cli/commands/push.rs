@@ -244,8 +244,12 @@ fn describe(output: Output, mut push: PushSubscription) {
         "has_password" | "ca" | "certificate" => matches!(kind, "postgresql" | "kafka"),
         _ => true,
     };
+    let mut shown = push.value();
+    if output == Output::Table && push.dead_letters.is_none() {
+        shown["dead_letters"] = "unknown".into();
+    }
     let members = push.json().into_members();
-    output::object(output, &Vec::from_iter(members.iter().map(|(name, _)| name.as_str()).filter(applies)), &push);
+    output::object(output, &Vec::from_iter(members.iter().map(|(name, _)| name.as_str()).filter(applies)), &shown);
 }
 
 /// A node of 0.2.0 skips the fields that it does not know.

@@ -87,8 +87,8 @@ export function pushPage({ scope, signal }) {
       "Last error": lastError(push),
       Actions: [
         backlogLink("push", push.name),
-        push.dead_letters > 0 &&
-          backlogLink("client", push.dead_letter_session ?? "", `Dead letters (${push.dead_letters})`),
+        push.dead_letters !== 0 &&
+          backlogLink("client", push.dead_letter_session ?? "", `Dead letters (${push.dead_letters ?? "unknown"})`),
         push.state === "paused"
           ? action("Resume", "resumePushSubscription", change("Resume"))
           : action("Pause", "pausePushSubscription", change("Pause")),

@@ -21,6 +21,9 @@ pub(super) fn add_handlers(table: &mut Handlers, metadata: &Metadata) {
         matches!(backlog, Backlog::Session(_)).then_some(Epoch(1))
     }
     table.add_numbered(&(), async |(), _, FindBacklog(backlog)| {
+        if backlog.key().client.contains("leaderless") {
+            return None;
+        }
         let size = QueueSize { messages: 3, bytes: 30 };
         let head =
             BacklogHead { queue: QueueId(7), next: WAITING.end, size, reader: reader(&backlog), drops: Some(DROPS) };

@@ -212,3 +212,13 @@ async fn a_password_is_never_shown_and_stays_with_its_server() {
         assert_eq!((&changed["has_password"], &changed["headers"]), (&json!(true), &json!([])));
     }
 }
+
+#[tokio::test]
+async fn the_number_of_dead_letters_is_unknown_without_a_leader() {
+    let world = World::with_nodes(&["1"]).await;
+    for (name, count) in [("p", json!(3)), ("leaderless", Value::Null)] {
+        let new = json!({"name": name, "filter": "a", "url": "ingest:a", "check": false});
+        world.done(ask(Method::POST, "/demo/brokers/hello/push", new)).await;
+        assert_eq!(world.done(get(&format!("/demo/brokers/hello/push/{name}"))).await["dead_letters"], count);
+    }
+}

@@ -199,7 +199,7 @@ async fn count_dead_letters(caller: &Caller, broker: BrokerId, push: &mut PushSu
     let session = ClaimKey { broker, client: push.dead_letter_session.as_str().into() };
     let shard = caller.state.group_of_client(broker, &session.client);
     let head = caller.queries.ask_leader(shard, FindBacklog(Backlog::Session(session))).await;
-    push.dead_letters = head.flatten().map_or(0, |head| head.size.messages);
+    push.dead_letters = head.map(|found| found.map_or(0, |head| head.size.messages));
 }
 
 /// What the nodes say of a subscription.
@@ -262,7 +262,7 @@ fn message(caller: &Caller, push: &Push, Seen { node, progress, all_answered }: 
         user_name,
         ca,
         certificate,
-        dead_letters: 0,
+        dead_letters: Some(0),
         dead_letter_session: push.dead_letter_session().map(|id| id.to_string()).unwrap_or_default(),
         lanes: target.lanes(),
         queue_bytes: target.options.queue_bytes,

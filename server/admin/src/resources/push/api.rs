@@ -51,7 +51,7 @@ view!(admin::PushSubscription as "PushSubscription", |it| {
     lag_ms,
     /// Failed requests since the destination last took messages.
     failures,
-    /// The rejected messages that it keeps.
+    /// The rejected messages that it keeps. Null: unknown, because their shard has no leader.
     dead_letters,
     /// The client ID of the session that has them; null for HTTP.
     dead_letter_session: OrNull,
