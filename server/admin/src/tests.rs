@@ -48,6 +48,7 @@ mod client_auth;
 mod clients;
 mod console;
 mod crowded;
+mod definition_limits;
 mod definitions;
 mod destinations;
 mod hooks;

@@ -105,7 +105,7 @@ async fn a_refused_file_changes_nothing_and_only_prune_deletes() {
         ("client_ca: {file: /dev/zero}", "larger than 256 MiB"),
         (&login("a", "{file: headers}, publish: []"), "allows every topic"),
         ("users: [{name: u, hash: {keep: true}}]", "no such secret to keep"),
-        (&login("b", "{keep: true}"), "cannot be kept"),
+        (&login("b", "{keep: true}"), "requires the secret again"),
         ("links: [{name: l, to_broker: other, rules: [{filter: a}]}]", "it needs broker demo/other"),
         ("push: [{name: p, filter: a, url: 'ingest:absent'}]", "no ingest absent"),
         ("\n  - name: former", "f.yaml:7: broker demo/former: "),

@@ -2,15 +2,17 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use rookery_base::clock::UnixMillis;
 use rookery_base::ids::{AccountId, BrokerId, RequestId};
+use rookery_broker::budgets::Hold;
 use rookery_metadata::{AdminProtocol, GroupRole, Person, Role, Scope, State, TokenGrant};
 
 use super::audit::{About, Trail};
 use super::authenticate::Identity;
+use super::connections::Connection;
 use super::parse::{modified_on, request_id};
 use super::refused::Why;
 use super::{Access, ApiError, ApiErrorKind, ApiResult, Caller, KeyRule, Service, Writer, migrate};
@@ -23,6 +25,8 @@ pub struct Call {
     /// The address from which the caller connected.
     pub(crate) address: Option<IpAddr>,
     pub(super) protocol: AdminProtocol,
+    /// The connection of a gRPC call.
+    pub(super) connection: Weak<Connection>,
     /// The action may only see this account, even if the token covers more.
     pub(crate) account: Option<AccountId>,
     /// Identifies the write. If a write with the same ID was carried out before, the caller gets its outcome.
@@ -45,7 +49,21 @@ impl Call {
     pub fn new(service: &Service, protocol: AdminProtocol, token: Option<&str>, address: Option<IpAddr>) -> Self {
         let (account, request, modified_on, page, is_head, key, trail, brokers) = Default::default();
         let (service, token) = (service.clone(), token.map(str::to_owned));
-        Self { service, token, address, protocol, account, request, modified_on, page, is_head, key, trail, brokers }
+        Self {
+            service,
+            token,
+            address,
+            protocol,
+            connection: Weak::new(),
+            account,
+            request,
+            modified_on,
+            page,
+            is_head,
+            key,
+            trail,
+            brokers,
+        }
     }
 
     /// Carries out `action`. If a change is refused, the audit log gets that too.
@@ -69,6 +87,11 @@ impl Call {
     /// Makes the change depend on the `modified_on` that the caller has read, if the text is not empty.
     pub(crate) fn if_unchanged(self, since: &str) -> ApiResult<Self> {
         Ok(Self { modified_on: modified_on(since)?.or(self.modified_on), ..self })
+    }
+
+    /// Charges memory to the budget of the caller's connection. `None` unless the call came over gRPC.
+    pub(crate) fn memory(&self) -> Option<Hold> {
+        self.connection.upgrade().map(|connection| connection.charge().hold())
     }
 
     /// Also accepts a key of an ingest.

@@ -4,6 +4,7 @@ mod standard;
 mod upload;
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
@@ -18,6 +19,7 @@ use tonic_types::{ErrorDetails, StatusExt as _};
 
 pub use self::upload::{Upload, upload};
 use super::bearer::{ADDRESS, address, bearer};
+use super::connections::Connection;
 use super::idle::IdleTimer;
 use super::{ApiError, ApiErrorKind, ApiResult, Call, Service};
 
@@ -145,12 +147,13 @@ where
     F: Future<Output = ApiResult<T>>,
 {
     let text = |name| request.metadata().get(name).and_then(|value| value.to_str().ok());
-    let call = Call::new(
+    let mut call = Call::new(
         service,
         AdminProtocol::Grpc,
         text("authorization").and_then(bearer),
         text(ADDRESS).and_then(address),
     );
+    call.connection = request.extensions().get::<Arc<Connection>>().map(Arc::downgrade).unwrap_or_default();
     call.run(action, request.into_inner()).await.map_err(status)
 }
 

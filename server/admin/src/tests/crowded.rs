@@ -23,7 +23,7 @@ async fn within<T>(future: impl Future<Output = T>) -> T {
 }
 
 impl World {
-    async fn open(&mut self, protocol: Protocol, bounds: Bounds, budgets: Arc<Budgets>) -> SocketAddr {
+    pub(super) async fn open(&mut self, protocol: Protocol, bounds: Bounds, budgets: Arc<Budgets>) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (address, port) = (listener.local_addr().unwrap(), port(listener, None));
         self.server.spawn(serve_within(bounds, protocol, self.service.clone(), port, budgets, std::future::pending()));

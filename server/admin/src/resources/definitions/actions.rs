@@ -17,22 +17,24 @@ use crate::api::{Access, ApiError, ApiErrorKind, ApiResult, Call, Caller};
 pub(super) const MAX_BYTES: usize = 128 << 20;
 /// Time limit for a plan. The port closes a connection that has had no new call for five minutes.
 pub const PLAN_DEADLINE: Duration = Duration::from_secs(240);
-/// The memory that a plan needs for a definition besides its text, in bytes.
-const DEFINITION_OVERHEAD: usize = 512;
+/// The memory that a plan or an export needs for a definition besides its text, in bytes.
+pub(super) const DEFINITION_OVERHEAD: usize = 512;
 /// Maximum number of definitions in one call of `apply`.
 const MAX_BATCH: usize = 1000;
 
 pub async fn export(call: Call, r: admin::ExportDefinitionsRequest) -> ApiResult<admin::ExportDefinitionsReply> {
+    // After this action, the connection charges the encoded reply until the client has taken it.
+    let mut memory = call.memory();
     if !r.secrets {
         let caller = call.read(Access::USER).await?;
-        return caller.scan(|| Export::run(&caller, &r)).await;
+        return caller.scan(|| Export::run(&caller, &r, memory.as_mut())).await;
     }
     let about = |it: &Caller| {
         it.about().setting("namespace", non_empty(r.namespace.clone())).setting("broker", non_empty(r.broker.clone()))
     };
     // The same role can read all secrets from a backup.
     let caller = call.audited(Access::ADMIN.of_cluster().needed("to export secrets"), "export secrets", about).await?;
-    let reply = caller.scan(|| Export::run(&caller, &r)).await?;
+    let reply = caller.scan(|| Export::run(&caller, &r, memory.as_mut())).await?;
     caller.note_intent().await?;
     Ok(reply)
 }

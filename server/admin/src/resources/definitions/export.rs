@@ -1,12 +1,13 @@
 //! Collects the definitions of existing resources.
 
 use prost::Message as _;
+use rookery_broker::budgets::Hold;
 use rookery_metadata::Scope;
 use rookery_proto::admin::{Definition, ExportDefinitionsReply, ExportDefinitionsRequest};
 use serde_json::Value;
 
 use super::Model;
-use super::actions::MAX_BYTES;
+use super::actions::{DEFINITION_OVERHEAD, MAX_BYTES};
 use super::resource::Place;
 use crate::api::parse::{self, BrokerRef};
 use crate::api::{ApiError, ApiErrorKind, ApiResult, Caller, broker_by_id};
@@ -15,12 +16,18 @@ pub struct Export<'a> {
     caller: &'a Caller,
     with_secrets: bool,
     bytes: usize,
+    memory: Option<&'a mut Hold>,
     reply: ExportDefinitionsReply,
 }
 
 impl<'a> Export<'a> {
-    pub fn run(caller: &'a Caller, r: &ExportDefinitionsRequest) -> ApiResult<ExportDefinitionsReply> {
-        let mut export = Self { caller, with_secrets: r.secrets, bytes: 0, reply: ExportDefinitionsReply::default() };
+    pub fn run(
+        caller: &'a Caller,
+        r: &ExportDefinitionsRequest,
+        memory: Option<&'a mut Hold>,
+    ) -> ApiResult<ExportDefinitionsReply> {
+        let mut export =
+            Self { caller, with_secrets: r.secrets, bytes: 0, memory, reply: ExportDefinitionsReply::default() };
         let namespace = parse::Target::optional(&r.namespace).map(|it| caller.known_namespace(&it)).transpose()?;
         let broker = match r.broker.as_str() {
             "" => caller.grant.broker,
@@ -76,6 +83,12 @@ impl<'a> Export<'a> {
             return Err(ApiError::new(ApiErrorKind::LimitReached, why));
         }
         self.reply.definitions.push(definition);
+        if let Some(memory) = &mut self.memory {
+            // The texts exist twice while the reply is encoded.
+            let bytes = 2 * self.bytes + self.reply.definitions.len() * DEFINITION_OVERHEAD;
+            let why = "the node has no memory for this export: export one broker at a time, or try again later";
+            memory.resize(bytes).map_err(|_| ApiError::new(ApiErrorKind::LimitReached, why))?;
+        }
         Ok(())
     }
 }

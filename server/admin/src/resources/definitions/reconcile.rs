@@ -237,7 +237,7 @@ impl Reconciler {
         let requests = model.resource.update(Edit { model, at: self.at(path), current, given, kept, body })?;
         // Otherwise a caller who does not know a secret could have it sent to their own server.
         if let Some(name) = kept.iter().find(|name| requests.iter().any(|request| request.values.contains_key(*name))) {
-            let why = "the other changes need this secret again, so it cannot be kept: refer to a file or a variable";
+            let why = "this change requires the secret again: replace {keep: true} with {env: NAME} or {file: PATH}";
             return Err(ApiError::invalid(why).in_field(name));
         }
         for request in requests {
