@@ -6,6 +6,7 @@ mod file;
 mod plan;
 mod references;
 mod schema;
+mod staged;
 #[cfg(test)]
 mod tests;
 mod units;

@@ -1,3 +1,5 @@
+use std::fs;
+use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::Path;
 
 use proptest::proptest;
@@ -8,6 +10,8 @@ use serde_json::{Value, json};
 use super::emit::document;
 use super::file::parse;
 use super::values::scalar;
+use super::write::save;
+use crate::cli::output::Output;
 
 /// The settings of the last resource, in a file whose line 5 belongs to a broker.
 fn settings(line: &str) -> Result<Value, String> {
@@ -45,6 +49,7 @@ fn an_error_has_its_line_and_no_secret() {
         ("queues: [{name: q, filter: a, partitions: 1.000}]", "a whole number"),
         ("access: {user_topics: }", "expected keys"),
         ("users: [{name: u, password: s3cret}]", "must be a reference"),
+        ("push: [{name: p, filter: a, url: 'postgres://u:s3cret@h/d'}]", "remove the password from the URL"),
         ("users: [{name: u, password: {env: ROOKERY_TEST_UNSET}}]", "is not set"),
         ("users: [{name: u, password: {file: /dev/null}}]", "is empty"),
     ] {
@@ -65,6 +70,37 @@ fn the_schema_has_the_fields_of_the_routes() {
     for form in item(&["namespaces", "brokers", "users"])["properties"]["password"]["anyOf"].as_array().unwrap() {
         assert!(schema.pointer(&form["$ref"].as_str().unwrap()[1..]).is_some(), "{form}");
     }
+}
+
+#[test]
+fn a_referenced_url_may_have_a_password() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, "postgres://u:s3cret@h/d").unwrap();
+    let read = settings(&format!("push: [{{name: p, filter: a, url: {{file: '{}'}}}}]", file.path().display()));
+    assert_eq!(read.unwrap()["url"], "postgres://u:s3cret@h/d");
+}
+
+#[test]
+fn an_export_replaces_its_files_only_once_both_are_written() {
+    let folder = tempfile::tempdir().unwrap();
+    let [file, link, secrets, impossible] =
+        ["file", "link", "secrets", "absent/file"].map(|name| folder.path().join(name));
+    for path in [&file, &secrets] {
+        fs::write(path, "old").unwrap();
+        fs::set_permissions(path, fs::Permissions::from_mode(0o640)).unwrap();
+    }
+    symlink(&file, &link).unwrap();
+    assert!(save(&[], Output::Table, Some(&impossible), Some(&secrets)).is_err());
+    assert_eq!(fs::read_to_string(&secrets).unwrap(), "old");
+
+    let reader = fs::File::open(&file).unwrap();
+    assert!(save(&[], Output::Table, Some(&link), Some(&secrets)).is_ok());
+    assert_eq!(std::io::read_to_string(reader).unwrap(), "old");
+    for (path, mode) in [(&file, 0o640), (&secrets, 0o600)] {
+        assert_ne!(fs::read_to_string(path).unwrap(), "old");
+        assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, mode);
+    }
+    assert_eq!(fs::read_dir(&folder).unwrap().count(), 3);
 }
 
 proptest! {

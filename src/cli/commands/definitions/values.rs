@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use rookery_admin::resources::brokers::actions::limits;
 use rookery_admin::resources::definitions::{Field, Kind, Settings};
 use rookery_ingest::yaml::{Content, Node, YamlError};
+use rookery_sinks::postgres;
 use serde_json::{Value, json};
 
 use super::references::References;
@@ -67,9 +68,17 @@ pub fn value(field: &Field, node: &Node, references: &mut References) -> Result<
         Kind::Flag => flag(node)?.into(),
         Kind::Number { .. } | Kind::Seconds => number(field, node)?,
         Kind::Text if matches!(node.content, Content::Map(_)) => references.resolve(node)?.into(),
+        Kind::Text if field.name == "url" && has_password(scalar(node)?) => {
+            let why = "a secret must be a reference: remove the password from the URL, and add `password: {env: NAME}`";
+            return Err(node.error(why));
+        }
         _ => scalar(node)?.into(),
     };
     field.kind.read(read).map_err(|expected| node.error(format!("expected {expected}")))
+}
+
+fn has_password(url: &str) -> bool {
+    postgres::Url::parse(url.trim()).is_ok_and(|url| url.password.is_some())
 }
 
 fn object(fields: &[Field], node: &Node, references: &mut References) -> Result<Value, YamlError> {

@@ -1,9 +1,7 @@
 //! Writes definitions as a file, and their secrets as a second one.
 
 use std::collections::HashMap;
-use std::fs::{OpenOptions, Permissions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, absolute};
 
 use rookery_admin::api::view::Json;
@@ -14,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::emit::document;
 use super::label;
+use super::staged::{Readers, Staged};
 use super::units::Unit;
 use crate::cli::Failure;
 use crate::cli::output::Output;
@@ -42,16 +41,25 @@ pub fn save(
         }
     };
     let failed = |path: &Path, error: io::Error| Failure::refused(format!("{}: {error}", path.display()));
-    if let Some(path) = secrets {
-        write_private(path, &document(&writer.secrets)).map_err(|error| failed(path, error))?;
+    // Neither file is replaced until both are written.
+    let mut staged = Vec::new();
+    for (path, text, readers) in
+        [(secrets, &document(&writer.secrets), Readers::Owner), (to, &text, Readers::Unchanged)]
+    {
+        if let Some(path) = path {
+            staged.push((path, Staged::write(path, text, readers).map_err(|error| failed(path, error))?));
+        }
     }
-    match to {
-        Some(path) => std::fs::write(path, text).map_err(|error| failed(path, error)),
-        // A file that is cut off must not look like a success: `--prune` would delete the rest.
-        None => match io::stdout().write_all(text.as_bytes()) {
-            Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(Failure::refused(error)),
-            _ => Ok(()),
-        },
+    for (path, file) in staged {
+        file.commit().map_err(|error| failed(path, error))?;
+    }
+    if to.is_some() {
+        return Ok(());
+    }
+    // A file that is cut off must not look like a success: `--prune` would delete the rest.
+    match io::stdout().write_all(text.as_bytes()) {
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(Failure::refused(error)),
+        _ => Ok(()),
     }
 }
 
@@ -65,14 +73,6 @@ fn reference_path(file: Option<&Path>, secrets: &Path) -> Result<String, Failure
     }
     let relative = file.parent().and_then(|folder| secrets.strip_prefix(folder).ok());
     Ok(relative.unwrap_or(&secrets).display().to_string())
-}
-
-fn write_private(path: &Path, text: &str) -> io::Result<()> {
-    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
-    if file.metadata()?.is_file() {
-        file.set_permissions(Permissions::from_mode(0o600))?;
-    }
-    file.write_all(text.as_bytes())
 }
 
 fn too_new(name: &str) -> Failure {
