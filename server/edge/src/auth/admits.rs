@@ -182,8 +182,8 @@ pub enum Denied {
     /// The queue for its check is full.
     #[error("too many clients wait for the check of their credentials")]
     Busy,
-    /// Its password got no turn among those of a guesser.
-    #[error("too many wrong passwords for this user come from this address, so this one was not checked")]
+    /// Logins of this user from this address are throttled, and this one waited too long for its turn.
+    #[error("the password was not checked: too many failed logins for this user from this address")]
     Throttled,
     /// The check of its password needs more memory than is free.
     #[error("this node has too little free memory to check an Argon2 hash")]
