@@ -71,6 +71,7 @@ const PURE: &[&str] = &[
     "server/delivery/src/links/lookups",
     "server/delivery/src/links/own_values",
     "server/delivery/src/links/repeats",
+    "server/delivery/src/links/restarts",
     "server/delivery/src/links/retained",
     "server/delivery/src/links/splice",
     "server/delivery/src/links/subscriptions",

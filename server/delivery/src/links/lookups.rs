@@ -1,7 +1,7 @@
-//! Finds the retained messages that a server has lost. PURE.
+//! Finds the retained messages that a server lacks. PURE.
 //!
 //! A copy from the server can be incomplete: mosquitto drops what exceeds its queue. So a topic that the copy did not
-//! bring only counts as lost after a *lookup*, which is a brief subscription to this one topic.
+//! bring only counts as missing after a *lookup*, which is a brief subscription to this one topic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -43,8 +43,7 @@ pub struct Lookups {
     id_offset: u16,
 }
 
-/// The hashes of the topics whose last retained message through the link was a deletion. That the own broker has no message
-/// proves no deletion: its store may be full, or restored from a backup.
+/// The hashes of topics whose retained messages were deleted, and not written since.
 #[derive(Clone, Debug, Default)]
 pub struct Deletions(BTreeSet<u64>);
 
@@ -80,11 +79,18 @@ impl Lookups {
         self.missing.remove(topic);
     }
 
-    /// The server has sent back a message of the own broker. Unless it is the expected one, it is older.
-    pub fn on_returned(&mut self, topic: &str, payload: &[u8]) {
-        if self.missing.get(topic).is_some_and(|it| it.value == value_of(payload)) {
+    /// The server has sent back a message of the own broker. Returns whether it is the expected one.
+    pub fn on_returned(&mut self, topic: &str, payload: &[u8]) -> bool {
+        let is_expected = self.missing.get(topic).is_some_and(|it| it.value == value_of(payload));
+        if is_expected {
             self.missing.remove(topic);
         }
+        is_expected
+    }
+
+    /// Stops expecting these topics.
+    pub fn forget(&mut self, deleted: &Deletions) {
+        self.missing.retain(|topic, _| !deleted.contains(topic));
     }
 
     pub fn has_missing(&self) -> bool {
@@ -120,7 +126,7 @@ impl Lookups {
         true
     }
 
-    /// The messages that the server has lost, once no lookup is left.
+    /// The messages that the server lacks, once no lookup is left.
     pub fn take_missing(&mut self) -> BTreeMap<String, Expected> {
         std::mem::take(&mut self.missing)
     }

@@ -7,7 +7,8 @@
 //! - [`repeats`] finds the messages that a server sends back or sends twice, and [`cover`] keeps it from sending them twice.
 //! - [`trial`] finds the message at which a server closes the connection.
 //! - [`retained`] decides when retained messages are copied, and [`conflicts`] finds the topics that both brokers have written.
-//! - [`own_values`] protects newer retained messages from a copy, and [`lookups`] finds those that a server has lost.
+//! - [`own_values`] protects newer retained messages from a copy, and [`lookups`] finds those that a server lacks.
+//! - [`restarts`] finds out whether the server may have lost them in a restart.
 //! - [`addresses`] chooses among the URLs of a server.
 //! - [`lag`] estimates the age of the backlog.
 //!
@@ -26,6 +27,7 @@ mod lag;
 mod lookups;
 mod own_values;
 mod repeats;
+mod restarts;
 mod retained;
 mod runner;
 mod splice;

@@ -430,8 +430,9 @@ impl Owner for Connected<'_> {
         if let Some(error) = splice.history.refusal.take().map(|error| runner.note_error(&error)) {
             tracing::warn!(%broker, %link, error, "a bridge cannot deliver a message");
         }
+        let now = runner.dialer.context.clock.wall();
+        splice.history.restarts.on_time(now);
         if std::mem::take(&mut splice.history.is_in_step) {
-            let now = runner.dialer.context.clock.wall();
             splice.history.carried_until = UnixMillis(now.0.saturating_sub(CARRIED_WITHIN.as_millis() as u64));
         }
         let Status { progress, dequeued } = &mut *runner.status.lock();

@@ -28,6 +28,7 @@ use super::cover::Covers;
 use super::lookups::{Deletions, Lookups};
 use super::own_values::OwnValues;
 use super::repeats::{Echoes, Overlaps};
+use super::restarts::{Restarts, UPTIME_ID};
 use super::retained::{Order, RetainedCopy};
 use super::subscriptions::Subscriptions;
 use super::topics::Topics;
@@ -97,7 +98,7 @@ pub struct History {
     pub is_new: bool,
     /// Whether the session at the other broker is known to lack subscriptions.
     pub has_new_filters: bool,
-    /// Why the last message was rejected.
+    /// Why the last message was rejected or not restored.
     pub refusal: Option<String>,
     pub trial: Trial,
     /// Messages from this side that are set aside when they come again, with the reason.
@@ -115,7 +116,12 @@ pub struct History {
     lookups: Lookups,
     /// The UNSUBSCRIBEs of lookups that have no answer yet.
     open_lookups: BTreeMap<PacketId, Unsubscribe>,
+    /// The deletions that have passed the link. That the own broker has no message proves no deletion: its store may be
+    /// full, or restored from a backup.
     deletions: Deletions,
+    /// The topics that went missing at a server that kept running. A later restart does not bring them back.
+    missed_deletions: Deletions,
+    pub restarts: Restarts,
     /// Whether this node knows the retained messages that have passed the link lately. Another node may have run it.
     knows_writes: bool,
     echoes: Echoes,
@@ -145,6 +151,7 @@ impl History {
         self.trial = Trial::default();
         self.rejected = <_>::default();
         self.copy_failures = 0;
+        self.restarts.forget_failures();
         self.covers = Covers::default();
     }
 
@@ -238,7 +245,12 @@ impl<'a> Splice<'a> {
         }
         history.covers.begin_connection();
         let server = &terms[Side::Remote as usize];
+        history.restarts.begin_connection(&server.name);
         let copies = copies(topics, server);
+        if !(copies && topics.is_two_way) {
+            // Nothing is to be restored, also if the link gets other options later.
+            history.restarts.on_checked();
+        }
         let order = history.order(topics, server);
         let mut own_values = std::mem::take(&mut history.own_values);
         own_values.is_asked = order == Order::ServerAtOnce;
@@ -394,6 +406,7 @@ impl<'a> Splice<'a> {
     pub fn on_frame(&mut self, from: Side, first_byte: u8, body: &[u8], out: &mut Outputs<'_>) -> Result<(), End> {
         if from == Side::Remote {
             self.history.conflicts.on_packet();
+            self.history.restarts.on_packet();
         }
         let why = match decode(Some(self.terms[from as usize].version), Sender::Server, first_byte, body) {
             Ok(Packet::Publish(message)) => {
@@ -447,6 +460,9 @@ impl<'a> Splice<'a> {
                 if from == Side::Remote && self.lookups.as_mut().is_some_and(|it| it.on_answer(&answer)) =>
             {
                 self.look_up(out);
+            }
+            Packet::Suback(answer) if from == Side::Remote && answer.packet_id == UPTIME_ID => {
+                self.on_uptime_answer(&answer);
             }
             Packet::Suback(answer) => {
                 let warning = self.subscriptions[from as usize].on_answer(&answer, &mut self.history.covers);

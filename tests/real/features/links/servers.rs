@@ -162,7 +162,7 @@ async fn mosquitto_gets_back_what_its_last_snapshot_lacks() {
     let (mut cluster, at) = (start(1).await, free_address());
     let [settings, store, older] = ["mosquitto.conf", "mosquitto.db", "older.db"].map(|it| cluster.folder().join(it));
     let text = format!(
-        "listener {} 127.0.0.1\nallow_anonymous true\nuser root\nmax_queued_messages 100\n\
+        "listener {} 127.0.0.1\nallow_anonymous true\nuser root\nmax_queued_messages 100\nsys_interval 1\n\
          persistence true\npersistence_location {}/\n",
         at.port(),
         cluster.folder().display()
@@ -226,6 +226,51 @@ async fn mosquitto_gets_back_what_its_last_snapshot_lacks() {
     links(&cluster, "resume").await;
     ends_with(&mut here, fleet("2")).await;
     ends_with(&mut there, [own(""), both("later", "1").into()].concat()).await;
+}
+
+#[tokio::test]
+#[ignore = "interop: needs mosquitto"]
+async fn a_deletion_at_mosquitto_during_an_outage_is_not_undone() {
+    let (mut cluster, at) = (start(1).await, free_address());
+    let settings = cluster.folder().join("mosquitto.conf");
+    let text = format!("listener {} 127.0.0.1\nallow_anonymous true\nsys_interval 1\n", at.port());
+    std::fs::write(&settings, text).expect("is written");
+    let _server = Talker::start(Command::new("mosquitto").arg("-c").arg(&settings));
+    listening(at).await;
+    // An uptime has whole seconds, so the server must be older than that when the values pass.
+    let mut uptime = subscribed(client_of(at).await, "$SYS/broker/uptime").await;
+    while ["0 seconds", "1 seconds"].contains(&next_message(&mut uptime).await.1.as_str()) {}
+    let mut here = subscribed(connect(&cluster, 1, &credentials(&cluster)[0]).await, "#").await;
+    let mut there = client_of(at).await;
+    for (link, version) in [("new", "5.0"), ("old", "3.1.1")] {
+        let options = format!("--direction both --qos 1 --copy-retained --mqtt-version {version}");
+        cli(&cluster, &format!("link create {link} --filter {link}/# --to mqtt://{at} {options}")).await;
+        let topic = format!("{link}/gone");
+        there.publish(&topic, "1", QoS::AtLeastOnce, true).await.expect("is taken");
+        ends_with(&mut here, vec![(topic, "1")]).await;
+        // The link's acknowledgement of the value precedes this message, so mosquitto will not repeat the value.
+        let up = format!("{link}/up");
+        let mut reader = subscribed(client_of(at).await, &up).await;
+        publish(&mut here, &up, 0..1).await;
+        gets(&mut reader, &up, 0..1).await;
+    }
+    cluster.kill(1).await.expect("dies");
+    for topic in ["new/gone", "old/gone"] {
+        there.publish(topic, "", QoS::AtMostOnce, true).await.expect("is sent");
+    }
+    let mut there = subscribed(there, "+/gone").await;
+    cluster.restart(1).await.expect("starts");
+    let decided = async {
+        for link in ["new", "old"] {
+            while !cli(&cluster, &format!("link describe {link}")).await.to_string().contains("has not restarted") {
+                tokio::time::sleep(std::time::Duration::from_millis(250)).await;
+            }
+        }
+    };
+    tokio::select! {
+        () = decided => {}
+        message = next_message(&mut there) => panic!("{message:?} was restored"),
+    }
 }
 
 /// Creates a link in both directions, and checks that messages pass once and in order.

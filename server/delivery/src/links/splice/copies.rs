@@ -1,13 +1,15 @@
 //! The retained messages of a pair of connections: their copies, and their conflicts. PURE.
 
 use rookery_base::clock::UnixMillis;
-use rookery_broker::mqtt::codec::{Packet, Publish, RetainHandling, Version};
+use rookery_broker::mqtt::codec::{Packet, Publish, RetainHandling, Suback, Version};
 use rookery_broker::mqtt::session::internal::Route;
 use rookery_metadata::Side;
+use rookery_shard::worker_api::cut;
 
 use super::{History, Outputs, Splice, Terms};
 use crate::links::conflicts::{Delays, value_of};
 use crate::links::lookups::Lookups;
+use crate::links::restarts::{Finding, Step, UPTIME_ID, UPTIME_TOPIC};
 use crate::links::retained::{Load, Order};
 use crate::links::topics::Topics;
 
@@ -60,10 +62,10 @@ impl History {
         let [own, server] = terms;
         let Some(remote) = topics.name_there(Side::Local, &message.topic) else { return };
         let route = Route::take(&mut message);
-        let is_brought = server.url_names.iter().chain([&server.name]).any(|name| route.comes_from(name));
-        let from = match is_brought {
-            true if !route.had_other_topic(&remote) => Side::Remote,
-            false if route.allows(&own.name, &server.name) => Side::Local,
+        let source = server.url_names.iter().chain([&server.name]).find(|name| route.comes_from(name));
+        let from = match source {
+            Some(_) if !route.had_other_topic(&remote) => Side::Remote,
+            None if route.allows(&own.name, &server.name) => Side::Local,
             _ => return,
         };
         if from == Side::Remote && self.looks_up(topics, server) && topics.twin(&message.topic).is_some() {
@@ -71,6 +73,9 @@ impl History {
         }
         if !self.knows_writes {
             self.conflicts.recall(from, &message.topic, &remote, &message.payload);
+            if let Some(source) = source {
+                self.restarts.recall(source, at);
+            }
         }
         if from == Side::Local && self.asks_server_first(topics, server) {
             // With a clean session, nothing shows that the server has gone back to older retained messages.
@@ -105,7 +110,7 @@ impl Splice<'_> {
         let asked = self.copy.tick(Load { is_subscribing: !self.are_settled(), is_sending, lags, has_missing });
         if self.copy.is_looking_up() {
             self.look_up(out);
-            self.restore_missing();
+            self.restore_missing(out);
         }
         if was_receiving && !self.copy.is_receiving() {
             self.own_values = None;
@@ -126,7 +131,12 @@ impl Splice<'_> {
         }
         if self.copy.is_done() {
             self.copied = <_>::default();
-            self.lookups = None;
+            if self.lookups.take().is_some() {
+                self.history.restarts.on_checked();
+            }
+            if let Some(end) = self.history.open_lookups.get(&UPTIME_ID.saturating_add(1)) {
+                self.write(Side::Remote, &Packet::Unsubscribe(end.clone()), out);
+            }
             self.has_copied = true;
             self.history.copy_failures = 0;
             self.history.has_lost_session = false;
@@ -161,20 +171,70 @@ impl Splice<'_> {
         }
     }
 
-    fn restore_missing(&mut self) {
+    /// Once no lookup is left, restores the missing messages if the server has restarted.
+    fn restore_missing(&mut self, out: &mut Outputs<'_>) {
         let Some(lookups) = self.lookups.as_mut().filter(|it| !it.are_pending()) else { return };
+        lookups.forget(&self.history.missed_deletions);
+        if self.copy.will_restore() || !lookups.has_missing() {
+            lookups.take_missing();
+            return;
+        }
+        let finding = match self.history.restarts.tick() {
+            Step::Ask => return self.ask_for_uptime(out),
+            Step::Wait => return,
+            Step::Done(finding) => finding,
+        };
         let missing = lookups.take_missing();
-        if !self.copy.will_restore() {
-            for (topic, it) in missing {
-                self.history.conflicts.restore(&it.local_topic, &topic, it.value);
+        let why = match finding {
+            Finding::Restarted => {
+                for (topic, it) in missing {
+                    self.history.conflicts.restore(&it.local_topic, &topic, it.value);
+                }
+                return;
             }
+            Finding::KeptRunning => {
+                for topic in missing.keys() {
+                    self.history.missed_deletions.note(topic, b"");
+                }
+                "it has not restarted, so they were deleted there or its ACL hides them".to_owned()
+            }
+            Finding::Unknown => format!("without {UPTIME_TOPIC}, the bridge cannot tell a restart from a deletion"),
+        };
+        if let Some(first) = missing.keys().next() {
+            self.history.refusal = Some(format!(
+                "retained messages that the other broker lacks are kept here and not sent back ({}, such as {:?}): {why}",
+                missing.len(),
+                cut(first)
+            ));
+        }
+    }
+
+    fn uptime_lookup(&self) -> Vec<Packet> {
+        self.subscriptions[Side::Remote as usize].look_up(UPTIME_ID, UPTIME_TOPIC.to_owned())
+    }
+
+    /// The subscription lasts until the copy ends.
+    fn ask_for_uptime(&self, out: &mut Outputs<'_>) {
+        if let Some(subscribe) = self.uptime_lookup().first() {
+            self.write(Side::Remote, subscribe, out);
+        }
+    }
+
+    pub(super) fn on_uptime_answer(&mut self, answer: &Suback) {
+        self.history.restarts.on_answer();
+        // A server that forbids the topic might close each further connection at the UNSUBSCRIBE.
+        let is_granted = answer.reasons.first().is_some_and(|reason| !reason.is_error());
+        if is_granted && let Some(Packet::Unsubscribe(end)) = self.uptime_lookup().pop() {
+            self.history.open_lookups.insert(end.packet_id, end);
         }
     }
 
     /// The server has sent a retained message that has been at the own broker. If it was deleted since, the deletion is repeated.
     pub(super) fn note_returned(&mut self, message: &Publish, route: &Route) {
         let Some(lookups) = &mut self.lookups else { return };
-        lookups.on_returned(&message.topic, &message.payload);
+        if lookups.on_returned(&message.topic, &message.payload) {
+            self.history.missed_deletions.note(&message.topic, &message.payload);
+        }
         if self.history.deletions.contains(&message.topic)
             && route.comes_from(&self.terms[Side::Local as usize].name)
             && let Some(local) = self.topics.name_there(Side::Remote, &message.topic)
@@ -189,10 +249,11 @@ impl Splice<'_> {
     pub(super) fn is_restored(&mut self, message: &Publish, route: &Route) -> bool {
         message.retain
             && route.comes_from(&self.terms[Side::Remote as usize].name)
-            && self
-                .topics
-                .twin(&message.topic)
-                .is_some_and(|twin| !route.had_other_topic(&twin) && self.copy.restores(&twin))
+            && self.topics.twin(&message.topic).is_some_and(|twin| {
+                !route.had_other_topic(&twin)
+                    && !self.history.missed_deletions.contains(&twin)
+                    && self.copy.restores(&twin)
+            })
     }
 
     /// A retained message passes. It has the topic `source_topic` at `from`, and is adapted to the other side.
@@ -200,6 +261,9 @@ impl Splice<'_> {
         let Publish { topic, payload, .. } = message;
         let remote_topic = if from == Side::Remote { source_topic } else { topic };
         self.history.deletions.note(remote_topic, payload);
+        if !payload.is_empty() {
+            self.history.missed_deletions.note(remote_topic, payload);
+        }
         if let Some(lookups) = &mut self.lookups {
             lookups.on_written(remote_topic);
         }

@@ -9,6 +9,7 @@ use rookery_metadata::Side;
 use rookery_shard::worker_api::cut;
 
 use super::{End, Outputs, Splice, ack, explained};
+use crate::links::restarts::UPTIME_TOPIC;
 use crate::links::subscriptions::LOOKUP_ID;
 use crate::links::trial::{Shape, Verdict, has_control_character};
 
@@ -203,6 +204,12 @@ impl Splice<'_> {
         let source = &self.terms[from as usize];
         if source.is_rookery {
             return None;
+        }
+        if message.topic == UPTIME_TOPIC {
+            self.history.restarts.on_uptime(&message.payload);
+            if !self.topics.carries(from, UPTIME_TOPIC) {
+                return Some(Fate::LeftOut);
+            }
         }
         let subscriptions = &self.subscriptions[from as usize];
         if subscriptions.is_covered(&message.topic) {
