@@ -100,6 +100,8 @@ impl Level {
     pub const EARLY_FILTERS: Level = Level(14);
     /// Messages for push subscriptions carry the date of their publish.
     pub const LONG_STAMPS: Level = Level(14);
+    /// A broker can move to other shards, and can be restored into a running cluster.
+    pub const BROKER_MOVES: Level = Level(14);
     /// The highest level that this binary supports.
     pub const LATEST: Level = Level(14);
 }

@@ -18,6 +18,7 @@ pub mod plain;
 pub mod quota;
 pub mod rate;
 pub mod rng;
+pub mod slots;
 pub mod small_map;
 pub mod text;
 pub mod thread_times;

@@ -93,6 +93,7 @@ pub(super) fn run(state: &mut State, cx: Cx, body: &Body) -> Answer {
         Body::RecordUsage(rows) => super::usage::record(state, rows),
         Body::ChangeCeilings(scope, changes) => super::ceilings::change(state, cx, *scope, changes),
         Body::Home(change) => super::homes::run(state, cx, change),
+        Body::Move(broker, change) => super::moves::run(state, cx, *broker, change),
         Body::Hub(change) => super::hubs::run(state, cx, change),
         Body::Link(change) => super::links::run(state, cx, change),
         Body::Queue(change) => super::queues::run(state, cx, change),

@@ -215,6 +215,12 @@ fn replace(state: &mut State, cx: Cx, mut broker: Broker) -> Answer {
         former_names::check_rename(state, id, &to)?;
     }
     let (was, is) = (&old.settings, &broker.settings);
+    if was.home != is.home && state.move_of(id).is_some_and(|it| it.phase.is_before_switch()) {
+        return Err(Refused::precondition(format!(
+            "broker {} is moving; change its home's settings afterwards",
+            old.name
+        )));
+    }
     let restricts = from != to || (&was.limits, &was.on_publish, &was.home) != (&is.limits, &is.on_publish, &is.home);
     if state.level >= Level::ACCESS_CONTROL && was.expiration != is.expiration {
         broker.past_lifetime = Some(old.longest_lifetime());
@@ -246,6 +252,7 @@ pub(super) fn delete(state: &mut State, cx: Cx, id: BrokerId) -> Answer {
     state.access.remove(&id);
     super::ingests::forget(state, id);
     state.hubs.forget(id);
+    super::moves::forget(state, cx, id);
     homes::forget(state, &broker);
     super::usage::move_to_account(state, id);
     state.brokers.remove(&id);

@@ -26,6 +26,7 @@ use super::keys::{Kid, NewKey};
 use super::limits::BrokerLimits;
 use super::links::LinkChange;
 use super::maintenance::Maintenance;
+use super::moves::MoveChange;
 use super::names::Name;
 use super::nodes::NodeCard;
 use super::pushes::PushChange;
@@ -255,6 +256,8 @@ pub enum CommandBody {
     Domain(BrokerId, DomainChange),
     /// Rotates the cluster's CA.
     Ca(CaChange),
+    /// Moves a broker to another home.
+    Move(BrokerId, MoveChange),
 }
 
 impl CommandBody {
@@ -281,6 +284,7 @@ impl CommandBody {
             Self::Queue(change) => change.level(),
             Self::Access(..) => Level::IDENTITIES,
             Self::RecordUsage(_) | Self::ChangeCeilings(..) => Level::USAGE,
+            Self::Move(..) => Level::BROKER_MOVES,
             Self::Link(change) => change.level(),
             Self::Maintenance(Maintenance::StopCounting(_) | Maintenance::CountAgain(_)) => {
                 Level::RETAINED_WITHOUT_DEAD

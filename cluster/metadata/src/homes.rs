@@ -72,13 +72,23 @@ pub struct HomeCell {
     pub awaits_retained: bool,
 }
 
-/// The shards in which a broker with a home has its sessions.
+/// The shards in which a broker has its sessions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum HomeShards {
+pub enum BrokerShards {
     /// All shards of this cell.
     Cell(CellId),
     /// Some shards of the cluster; not empty.
     Led(Arc<Vec<GroupId>>),
+}
+
+impl BrokerShards {
+    /// The cell of these shards.
+    pub fn cell(&self) -> CellId {
+        match self {
+            Self::Cell(cell) => *cell,
+            Self::Led(_) => CellId::CLUSTER,
+        }
+    }
 }
 
 /// A deleted broker. Its last connections still release their claims in its shards.
@@ -87,7 +97,7 @@ struct Deleted {
     id: BrokerId,
     account: Option<AccountId>,
     namespace: NamespaceId,
-    shards: HomeShards,
+    shards: BrokerShards,
     may_serve_cut_off: bool,
 }
 
@@ -143,10 +153,7 @@ impl State {
 
     /// The cell that serves a broker.
     pub fn cell_of(&self, broker: BrokerId) -> CellId {
-        match self.home_shards(broker) {
-            Some(HomeShards::Cell(cell)) => cell,
-            Some(HomeShards::Led(_)) | None => CellId::CLUSTER,
-        }
+        self.broker_shards(broker).cell()
     }
 
     /// The state that has the incarnations and leases of a cell. Empty for a home whose lease group is not on this node.
@@ -216,15 +223,21 @@ impl State {
         self.brokers.keys().any(|broker| self.cell_of(*broker) == cell)
     }
 
-    pub(super) fn home_shards(&self, id: BrokerId) -> Option<HomeShards> {
-        let Some(broker) = self.broker(id) else {
-            return self.homes.deleted.iter().find(|it| it.id == id).map(|it| it.shards.clone());
-        };
-        let home = broker.settings.home.as_ref()?;
-        match home.survives_region {
-            true => self.homes.led.get(&home.region).cloned().map(HomeShards::Led),
-            false => self.homes.cells.get(&home.region).map(|cell| HomeShards::Cell(cell.id)),
+    /// The shards of a broker.
+    pub fn broker_shards(&self, id: BrokerId) -> BrokerShards {
+        if let Some(broker) = self.broker(id) {
+            return self.shards_for(broker.settings.home.as_ref());
         }
+        self.homes.deleted.iter().find(|it| it.id == id).map_or_else(|| self.shards_for(None), |it| it.shards.clone())
+    }
+
+    /// The shards of the brokers with this home, or with none.
+    pub(super) fn shards_for(&self, home: Option<&BrokerHome>) -> BrokerShards {
+        let of_home = home.and_then(|home| match home.survives_region {
+            true => self.homes.led.get(&home.region).cloned().map(BrokerShards::Led),
+            false => self.homes.cells.get(&home.region).map(|cell| BrokerShards::Cell(cell.id)),
+        });
+        of_home.unwrap_or(BrokerShards::Cell(CellId::CLUSTER))
     }
 
     fn regions(&self) -> BTreeSet<&str> {
@@ -322,11 +335,9 @@ fn found(state: &mut State, cx: Cx, region: &str, founders: Vec<NodeId>, awaits_
 
 /// Call this just before a broker is deleted.
 pub(super) fn forget(state: &mut State, broker: &Broker) {
-    let Some((home, shards)) = broker.settings.home.as_ref().zip(state.home_shards(broker.id)) else { return };
-    let is_shared = |other: &BrokerId| *other != broker.id && state.home_shards(*other).as_ref() == Some(&shards);
-    if home.survives_region && !state.brokers.keys().any(is_shared) {
-        state.homes.led.remove(&home.region);
-    }
+    let Some(home) = &broker.settings.home else { return };
+    let shards = state.broker_shards(broker.id);
+    stop_leading_if_unused(state, home, Some(broker.id));
     let (account, deleted, may_serve_cut_off) =
         (state.account_of_broker(broker), &mut state.homes.deleted, home.may_serve_cut_off());
     deleted.push_front(Deleted { id: broker.id, account, namespace: broker.namespace, shards, may_serve_cut_off });
@@ -335,9 +346,19 @@ pub(super) fn forget(state: &mut State, broker: &Broker) {
     }
 }
 
+/// Frees the shards that a region leads, unless a move or any broker but the `deleted` one needs them.
+pub(super) fn stop_leading_if_unused(state: &mut State, home: &BrokerHome, deleted: Option<BrokerId>) {
+    let shards = state.shards_for(Some(home));
+    let is_user = |broker: &BrokerId| Some(*broker) != deleted && state.broker_shards(*broker) == shards;
+    if home.survives_region && !state.brokers.keys().any(is_user) && !state.moves().any(|it| it.target == shards) {
+        state.homes.led.remove(&home.region);
+    }
+}
+
 /// Ends a home that has no brokers.
 pub(super) fn dissolve(state: &mut State, cx: Cx, home: &HomeCell) {
     let stays = |group: &GroupId| group.cell() != home.id;
+    super::moves::cancel(state, cx, |it| it.target.cell() == home.id, "a node of the new home was removed");
     state.homes.cells.remove(&home.region);
     state.recovery.forget(home.id);
     state.placement.replicas_mut().retain(|group, _| stays(group));

@@ -36,6 +36,7 @@ mod limits;
 mod links;
 mod lists;
 mod maintenance;
+mod moves;
 mod names;
 mod namespaces;
 mod nodes;
@@ -87,7 +88,7 @@ pub use domains::{DomainChange, MAX_DOMAINS};
 pub use encoding::{RELEASED_RECORD, decode_record, encode_record};
 pub use former_names::{FormerNamesOf, MAX_FORMER_NAMES, NameChange};
 pub use handle::{Metadata, Views, machine};
-pub use homes::{BrokerHome, CUT_OFF_LIMITS, HomeCell, HomeChange};
+pub use homes::{BrokerHome, BrokerShards, CUT_OFF_LIMITS, HomeCell, HomeChange};
 pub use hubs::{AccessKey, Hub, HubChange, HubHandler, MAX_HUB_HANDLERS};
 pub use ingests::{
     Bucket, BucketAccess, Destination, Ingest, IngestChange, IngestEntry, IngestPatch, IngestSettings, IngestView,
@@ -104,11 +105,12 @@ pub use links::{
 };
 pub use lists::{List, Position, Within};
 pub use maintenance::{ClusterSettings, DRAIN_RATES, Drain, Grace, MIN_GRACE_S, Maintenance};
+pub use moves::{BrokerMove, MAX_MOVES, MoveChange, MovePhase, MoveProgress};
 pub use names::{BadName, Name};
 pub use namespaces::{DEFAULT_MAX_BROKERS, DEFAULT_MAX_NAMESPACES, Namespace};
 pub use nodes::{Addresses, Lease, MAX_NODES, NodeCard, NodeRecord};
 pub use outcome::{Created, Outcome, Refused, RefusedKind};
-pub use placement::{MAX_SHARDS, slot_of};
+pub use placement::MAX_SHARDS;
 pub use provenance::{MAX_SESSIONS_OF_PERSON, Person, Provenance};
 pub use pushes::{
     MAX_PUSH_LANES, MAX_PUSHES, MAX_PUSHES_OF_ACCOUNT, MAX_PUSHES_OF_BROKER, PUSH_ATTEMPTS, Push, PushChange,

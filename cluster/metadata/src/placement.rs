@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use rookery_base::ids::{BrokerId, CellId, GroupId, NodeId, Slot};
 use rookery_base::limits::{DEFAULT_SHARDS, MAX_VOTERS, SLOTS};
+use rookery_base::slots::slot_of;
 use serde::{Deserialize, Serialize};
 
 use super::apply::{Answer, Cx};
-use super::homes::HomeShards;
+use super::homes::BrokerShards;
 use super::journal::Change;
 use super::nodes;
 use super::outcome::{Outcome, Refused};
@@ -17,26 +18,6 @@ use super::state::State;
 /// Most session shards of a cluster. Each costs heartbeats and memory on every node that holds it.
 pub const MAX_SHARDS: u32 = 1024;
 const _: () = assert!(MAX_SHARDS <= SLOTS as u32 && DEFAULT_SHARDS <= MAX_SHARDS && MAX_SHARDS < CellId::GROUPS);
-const _: () = assert!(SLOTS == 1 << SLOT_BITS);
-
-const SLOT_BITS: u32 = 12;
-
-/// The slot of a client ID: the top 12 bits of a 64-bit hash. The hash is FNV-1a over the broker's ID (16 bytes, big
-/// endian) and the client ID in UTF-8, then the finalizer of MurmurHash3, because FNV alone mixes its high bits badly.
-/// The hash decides which shard stores a client's state, so it must never change.
-pub fn slot_of(broker: BrokerId, client: &str) -> Slot {
-    const OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
-    const PRIME: u64 = 0x0000_0100_0000_01b3;
-    let id = broker.0.to_be_bytes();
-    let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(PRIME);
-    let mut hash = id.iter().chain(client.as_bytes()).fold(OFFSET, step);
-    hash ^= hash >> 33;
-    hash = hash.wrapping_mul(0xff51_afd7_ed55_8ccd);
-    hash ^= hash >> 33;
-    hash = hash.wrapping_mul(0xc4ce_b9fe_1a85_ec53);
-    hash ^= hash >> 33;
-    Slot((hash >> (64 - SLOT_BITS)) as u16)
-}
 
 /// The shard of each slot, and the nodes of each group.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -103,19 +84,22 @@ impl State {
 
     /// The group that owns a client ID.
     pub fn group_of_client(&self, broker: BrokerId, client: &str) -> GroupId {
-        let slot = slot_of(broker, client);
-        match self.home_shards(broker) {
-            None => self.group_of(slot),
-            Some(HomeShards::Cell(cell)) => cell.group(self.group_of(slot)),
-            Some(HomeShards::Led(shards)) => shards[usize::from(slot.0) % shards.len()],
+        self.group_among(&self.broker_shards(broker), slot_of(broker, client))
+    }
+
+    /// The one of these shards that owns a slot.
+    pub fn group_among(&self, shards: &BrokerShards, slot: Slot) -> GroupId {
+        match shards {
+            BrokerShards::Cell(cell) => cell.group(self.group_of(slot)),
+            BrokerShards::Led(shards) => shards[usize::from(slot.0) % shards.len()],
         }
     }
 
     /// The number of shards that have sessions of this broker.
     pub fn shards_of_broker(&self, broker: BrokerId) -> u32 {
-        match self.home_shards(broker) {
-            Some(HomeShards::Led(shards)) => shards.len() as u32,
-            Some(HomeShards::Cell(_)) | None => self.shards(),
+        match self.broker_shards(broker) {
+            BrokerShards::Led(shards) => shards.len() as u32,
+            BrokerShards::Cell(_) => self.shards(),
         }
     }
 
@@ -164,14 +148,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn slots_never_change() {
-        let broker = BrokerId(0x4c63_fa30_ee13_414b_a95b_e5b5_6d89_6fea);
-        let clients = ["", "a", "01G3A5GBJE5P3GPXJZ72X4X8SA", "Gerät-7"];
-        let slots = clients.map(|client| slot_of(broker, client).0);
-        assert_eq!(slots, SLOT_VECTORS);
-    }
-
-    #[test]
     fn slots_and_groups_are_spread() {
         let state = State::default();
         let mut count = BTreeMap::<GroupId, u32>::new();
@@ -181,6 +157,4 @@ mod tests {
         assert_eq!(count.len(), DEFAULT_SHARDS as usize);
         assert!(count.values().all(|n| (850..1150).contains(n)), "{count:?}");
     }
-
-    const SLOT_VECTORS: [u16; 4] = [2357, 3532, 1101, 3541];
 }

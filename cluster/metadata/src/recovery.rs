@@ -83,6 +83,8 @@ fn begin(
     {
         super::homes::dissolve(state, cx, &home);
     }
+    // A recovered shard may give its latest IDs and positions to other sessions and messages.
+    super::moves::cancel(state, cx, |_| !sources.is_empty(), "shards were recovered");
     state.recovery.sources.retain(|_, source| !lost.contains(source));
     for (group, source) in sources {
         // A source that was chosen earlier may have begun already.

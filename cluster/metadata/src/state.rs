@@ -30,6 +30,7 @@ use super::keys::Kid;
 use super::links::Link;
 use super::lists::{self, Lists};
 use super::maintenance::ClusterSettings;
+use super::moves::BrokerMove;
 use super::names::Name;
 use super::namespaces::Namespace;
 use super::nodes::{NodeRecord, Nodes};
@@ -86,6 +87,10 @@ pub struct State {
     pub(super) ceilings: OrdMap<CeilingScope, Arc<Ceilings>>,
     pub(super) sso: Sso,
     pub(super) backup_schedule: BackupSchedule,
+    /// The latest move of each broker that has had one.
+    pub(super) moves: OrdMap<BrokerId, Arc<BrokerMove>>,
+    /// See [`State::last_pause`].
+    pub(super) pauses: OrdMap<BrokerId, LogIndex>,
     /// Only in a node's view: what the lease groups of homes have applied on that node.
     #[serde(skip)]
     pub(super) home_leases: OrdMap<CellId, Arc<State>>,
