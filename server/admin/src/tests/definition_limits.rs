@@ -72,16 +72,18 @@ async fn the_plans_of_an_account_wait_only_for_each_other() {
 async fn plans_and_exports_count_against_the_memory_budget() {
     let mut world = World::with_nodes(&["1"]).await;
     world.create_broker("demo", "small").await.unwrap();
-    for batch in 0..3 {
+    for batch in 0..6 {
         let users = Vec::from_iter((0..700).map(|n| json!({"name": format!("u{batch}-{n}")})));
-        world.done(ask(Method::POST, "/demo/brokers/hello/users/import", json!({"users": users}))).await;
+        world.done(ask(Method::PATCH, "/demo/brokers/hello/users", json!({"users": users}))).await;
     }
-    let address = world.open(Protocol::Grpc, BOUNDS, Budgets::new(2 << 20, 1 << 20)).await;
+    // The budget counts the calls of cluster administrators, but never refuses them.
+    world.token = World::token_of(&world.metadata, Scope::Account(AccountId(1))).await;
+    let address = world.open(Protocol::Grpc, BOUNDS, Budgets::new(2 << 20, 2 << 20)).await;
     let mut client = DefinitionsClient::new(Endpoint::from_shared(format!("http://{address}")).unwrap().connect_lazy());
     let export = |broker: &str| {
         world.ask(admin::ExportDefinitionsRequest { namespace: "demo".into(), broker: broker.into(), secrets: false })
     };
     assert_refused(client.export(export("hello")).await, "no memory for this export");
-    assert_refused(client.plan(world.ask(stream::iter([part(2100, 0)]))).await, "no memory for a request of this size");
+    assert_refused(client.plan(world.ask(stream::iter([part(4200, 0)]))).await, "no memory for a request of this size");
     client.export(export("small")).await.unwrap();
 }
