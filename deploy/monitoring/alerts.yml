@@ -155,7 +155,7 @@ groups:
 
       # A tenant's certificate must not page the operator.
       - alert: RookeryCertificateExpired
-        expr: min by (job, kind, name) (rookery_certificate_expiry_timestamp_seconds{kind!~"client_ca|bridge"}) <= time()
+        expr: min by (job, kind, name) (rookery_certificate_expiry_timestamp_seconds{kind!~"client_ca|bridge|push"}) <= time()
         labels: {severity: critical}
         annotations:
           summary: The certificate {{ $labels.name }} of {{ $labels.job }} has expired

@@ -166,6 +166,20 @@ async fn an_ingest_takes_a_filter_once_and_counts_by_user() {
     assert!(metrics.contains("ingest=\"archive\",user=\"ann\"} 1\n"), "{metrics}");
     its_queue_has_its_own_limit(&cluster, &mut device).await;
     rejected_messages_are_kept(&cluster).await;
+    an_expired_client_certificate_has_a_warning(&cluster).await;
+}
+
+async fn an_expired_client_certificate_has_a_warning(cluster: &Cluster) {
+    let pair = rcgen::KeyPair::generate().expect("a key");
+    let mut params = rcgen::CertificateParams::new(["push".to_owned()]).expect("a name");
+    params.not_after = rcgen::date_time_ymd(2020, 1, 1);
+    let [certificate, key] = ["push.crt", "push.key"].map(|name| path(cluster, name));
+    std::fs::write(&certificate, params.self_signed(&pair).expect("is signed").pem()).expect("is written");
+    std::fs::write(&key, pair.serialize_pem()).expect("is written");
+    let to = format!("--url kafkas://{} --topic t --check=false", free_address());
+    admin(cluster, &format!("push create k --filter k {to} --cert {certificate} --key {key}")).await;
+    let status = cluster.cli(1, &["cluster", "status", "--output", "json"]).await.expect("responds");
+    assert!(status.contains("the certificate of push subscription demo/hello/k expired"), "{status}");
 }
 
 /// First nobody subscribes to the dead-letter topic, and then there is none.

@@ -25,6 +25,7 @@ pub(super) fn answer(state: &State, broker: BrokerId) -> Vec<SeenPush> {
             "failing" => {
                 PushProgress { failures: 2, backlog: 7, lag: Duration::from_secs(3), error: error("503"), ..running }
             }
+            "down" => PushProgress { failures: 5, backlog: 1, lag: Duration::from_secs(9), ..running },
             "stuck" => PushProgress { error: error("no room"), ..PushProgress::default() },
             _ => running,
         };
@@ -221,4 +222,19 @@ async fn the_number_of_dead_letters_is_unknown_without_a_leader() {
         world.done(ask(Method::POST, "/demo/brokers/hello/push", new)).await;
         assert_eq!(world.done(get(&format!("/demo/brokers/hello/push/{name}"))).await["dead_letters"], count);
     }
+}
+
+#[tokio::test]
+async fn the_cluster_status_names_a_subscription_that_keeps_failing() {
+    let world = World::with_nodes(&["1"]).await;
+    for name in ["well", "failing", "down"] {
+        world.call(&world.token).run(resources::push::actions::create, new(name)).await.unwrap();
+    }
+    let status = world.call(&world.token).run(resources::cluster::actions::status, admin::StatusRequest {}).await;
+    let mut warnings = status.unwrap().warnings;
+    warnings.retain(|it| it.contains("keeps failing"));
+    assert_eq!(
+        warnings,
+        ["push subscription down of broker demo/hello keeps failing, with a lag of 9 s: see `rookery push describe`"]
+    );
 }

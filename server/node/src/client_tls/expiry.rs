@@ -22,6 +22,7 @@ pub(super) enum Kind {
     File,
     ClientCa,
     Bridge,
+    Push,
 }
 
 impl Kind {
@@ -32,6 +33,7 @@ impl Kind {
             Self::File => "file",
             Self::ClientCa => "client_ca",
             Self::Bridge => "bridge",
+            Self::Push => "push",
         }
     }
 }
@@ -69,6 +71,7 @@ impl Expiry {
             Kind::File => (format!("in {name}"), "renew it"),
             Kind::ClientCa => (format!("of a client CA of broker {name}"), "replace it with `rookery broker update`"),
             Kind::Bridge => (format!("of bridge {name}"), "replace it with `rookery link update`"),
+            Kind::Push => (format!("of push subscription {name}"), "replace it with `rookery push update`"),
         };
         let verb = if self.validity.until < now { "expired" } else { "expires" };
         let time = format(self.validity.until);
@@ -116,6 +119,9 @@ impl StoredExpiries {
             if let Some(server) = link.server() {
                 add(Kind::Bridge, link.broker, &format!("/{}", link.name), &server.certificate);
             }
+        }
+        for push in state.pushes() {
+            add(Kind::Push, push.broker, &format!("/{}", push.name), &push.target.destination.certificate);
         }
         let mut all = earliest_of_each(by_namespace.into_values());
         all.extend(state.cluster().and_then(|it| expiry(Kind::ClusterCa, "pki/ca.crt".to_owned(), &it.ca_pem)));

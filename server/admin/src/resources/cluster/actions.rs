@@ -10,6 +10,7 @@ mod maintenance;
 mod overload;
 mod problems;
 mod progress;
+mod pushes;
 mod recovery;
 mod removal;
 mod slow_subscribers;
@@ -59,13 +60,15 @@ const MAX_JOIN_USES: u32 = 1000;
 pub async fn status(call: Call, _: admin::StatusRequest) -> ApiResult<admin::StatusReply> {
     let caller = call.read(OBSERVER).await?;
     let cluster = &caller.cluster;
-    let (mut reports, certificates, drops, mut bridges, slow) = tokio::join!(
+    let (mut reports, certificates, drops, mut bridges, pushes, slow) = tokio::join!(
         reports(&caller),
         certificates::warnings(&caller),
         drops::warnings(&caller),
         bridge_warnings(&caller),
+        pushes::warnings(&caller),
         slow_subscribers::warnings(&caller)
     );
+    bridges.extend(pushes);
     bridges.extend(slow);
     if caller.is_viewer() {
         reports.values_mut().flatten().for_each(backlog::hide_errors);
