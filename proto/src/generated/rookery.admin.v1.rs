@@ -264,6 +264,91 @@ pub struct Broker {
     /// The names of the hook's own headers.
     #[prost(string, repeated, tag = "46")]
     pub on_publish_headers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Its running or latest move; absent if it never had one.
+    #[prost(message, optional, tag = "47")]
+    pub last_move: ::core::option::Option<BrokerMove>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BrokerMove {
+    /// A later move has a higher number.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    /// Both are names. A deleted broker has no namespace, and its ID instead of a name.
+    #[prost(string, tag = "2")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub broker: ::prost::alloc::string::String,
+    /// The broker's `home` and `survive` before the move; empty: no home.
+    #[prost(string, tag = "4")]
+    pub from_home: ::prost::alloc::string::String,
+    #[prost(string, tag = "5")]
+    pub from_survive: ::prost::alloc::string::String,
+    /// Its `home` and `survive` after the move; empty: no home.
+    #[prost(string, tag = "6")]
+    pub to_home: ::prost::alloc::string::String,
+    #[prost(string, tag = "7")]
+    pub to_survive: ::prost::alloc::string::String,
+    /// `copying`, `pausing`, `switching`, `cleaning`, and then `done`. The new home serves from `cleaning` on. `reverting`
+    /// follows a pause that failed or was cancelled. A cancelled move ends with `discarding`, and then `cancelled`.
+    #[prost(string, tag = "8")]
+    pub phase: ::prost::alloc::string::String,
+    /// Empty unless the move was cancelled.
+    #[prost(string, tag = "9")]
+    pub cancelled_because: ::prost::alloc::string::String,
+    /// What delays the move; empty if nothing does.
+    #[prost(string, tag = "10")]
+    pub obstacle: ::prost::alloc::string::String,
+    /// How many of each have been copied.
+    #[prost(uint64, tag = "11")]
+    pub sessions: u64,
+    #[prost(uint64, tag = "12")]
+    pub queued_messages: u64,
+    #[prost(uint64, tag = "13")]
+    pub retained_messages: u64,
+    /// How often the move has disconnected the broker's clients.
+    #[prost(uint32, tag = "14")]
+    pub pauses: u32,
+    #[prost(string, tag = "15")]
+    pub started_on: ::prost::alloc::string::String,
+    #[prost(string, tag = "16")]
+    pub phase_started_on: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MoveBrokerRequest {
+    /// Name or ID.
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    /// Name or ID.
+    #[prost(string, tag = "2")]
+    pub broker: ::prost::alloc::string::String,
+    /// The new home region. Set either this or `no_home`.
+    #[prost(string, tag = "3")]
+    pub home: ::prost::alloc::string::String,
+    /// All nodes will serve the broker.
+    #[prost(bool, tag = "4")]
+    pub no_home: bool,
+    /// With a home, the failure that it tolerates: `zone` (default) or `region`.
+    #[prost(string, tag = "5")]
+    pub survive: ::prost::alloc::string::String,
+    /// What the new home does during a network partition: `stop` or `serve`. Empty: unchanged with `zone`, otherwise `stop`.
+    #[prost(string, tag = "6")]
+    pub cut_off: ::prost::alloc::string::String,
+    /// With `serve`: for how many seconds, from 10 to 30 days; absent: unchanged, or one day.
+    #[prost(int64, optional, tag = "7")]
+    pub cut_off_limit: ::core::option::Option<i64>,
+    #[prost(string, tag = "15")]
+    pub request_id: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CancelBrokerMoveRequest {
+    /// Name or ID.
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    /// Name or ID.
+    #[prost(string, tag = "2")]
+    pub broker: ::prost::alloc::string::String,
+    #[prost(string, tag = "15")]
+    pub request_id: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BrokerDomainRequest {
@@ -337,10 +422,10 @@ pub struct CreateBrokerRequest {
     /// What happens to messages when the hook gives no valid answer: `drop`, or `deliver` as they are. Empty: `drop`.
     #[prost(string, tag = "32")]
     pub on_publish_failure: ::prost::alloc::string::String,
-    /// The region whose nodes serve it; empty: all nodes do. It cannot be changed later.
+    /// The region whose nodes serve it; empty: all nodes do. MoveBroker changes it.
     #[prost(string, tag = "40")]
     pub home: ::prost::alloc::string::String,
-    /// With a home, the loss that it outlives: `zone` (default) or `region`. It cannot be changed later.
+    /// With a home, the loss that it outlives: `zone` (default) or `region`. MoveBroker changes it.
     #[prost(string, tag = "41")]
     pub survive: ::prost::alloc::string::String,
     /// What its home does while it is cut off from the cluster: `stop` or `serve`.
@@ -1143,6 +1228,9 @@ pub struct StatusReply {
     /// Absent unless a node has the setting `backup.to`.
     #[prost(message, optional, tag = "20")]
     pub backups: ::core::option::Option<BackupStatus>,
+    /// The moves of brokers that are not finished.
+    #[prost(message, repeated, tag = "21")]
+    pub moves: ::prost::alloc::vec::Vec<BrokerMove>,
 }
 /// The state of scheduled backups.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -5652,6 +5740,51 @@ pub mod brokers_client {
                 .insert(GrpcMethod::new("rookery.admin.v1.Brokers", "RemoveDomain"));
             self.inner.unary(req, path, codec).await
         }
+        /// Begins to move a broker to another home, or to none, and returns at once. Describe shows the progress in `last_move`.
+        /// Also succeeds if that move is under way, or the broker is already there.
+        pub async fn move_broker(
+            &mut self,
+            request: impl tonic::IntoRequest<super::MoveBrokerRequest>,
+        ) -> std::result::Result<tonic::Response<super::Broker>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.Brokers/MoveBroker",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.Brokers", "MoveBroker"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Cancels a broker's move. FAILED_PRECONDITION if it is not moving, or has already switched to its new home.
+        pub async fn cancel_broker_move(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CancelBrokerMoveRequest>,
+        ) -> std::result::Result<tonic::Response<super::Broker>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.Brokers/CancelBrokerMove",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.Brokers", "CancelBrokerMove"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Lists the credentials that the cluster stores, in no particular order. These are passwords; tokens are not stored.
         pub async fn list_credentials(
             &mut self,
@@ -5818,6 +5951,17 @@ pub mod brokers_server {
         async fn remove_domain(
             &self,
             request: tonic::Request<super::BrokerDomainRequest>,
+        ) -> std::result::Result<tonic::Response<super::Broker>, tonic::Status>;
+        /// Begins to move a broker to another home, or to none, and returns at once. Describe shows the progress in `last_move`.
+        /// Also succeeds if that move is under way, or the broker is already there.
+        async fn move_broker(
+            &self,
+            request: tonic::Request<super::MoveBrokerRequest>,
+        ) -> std::result::Result<tonic::Response<super::Broker>, tonic::Status>;
+        /// Cancels a broker's move. FAILED_PRECONDITION if it is not moving, or has already switched to its new home.
+        async fn cancel_broker_move(
+            &self,
+            request: tonic::Request<super::CancelBrokerMoveRequest>,
         ) -> std::result::Result<tonic::Response<super::Broker>, tonic::Status>;
         /// Lists the credentials that the cluster stores, in no particular order. These are passwords; tokens are not stored.
         async fn list_credentials(
@@ -6485,6 +6629,96 @@ pub mod brokers_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RemoveDomainSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/rookery.admin.v1.Brokers/MoveBroker" => {
+                    #[allow(non_camel_case_types)]
+                    struct MoveBrokerSvc<T: Brokers>(pub Arc<T>);
+                    impl<
+                        T: Brokers,
+                    > tonic::server::UnaryService<super::MoveBrokerRequest>
+                    for MoveBrokerSvc<T> {
+                        type Response = super::Broker;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::MoveBrokerRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Brokers>::move_broker(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = MoveBrokerSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/rookery.admin.v1.Brokers/CancelBrokerMove" => {
+                    #[allow(non_camel_case_types)]
+                    struct CancelBrokerMoveSvc<T: Brokers>(pub Arc<T>);
+                    impl<
+                        T: Brokers,
+                    > tonic::server::UnaryService<super::CancelBrokerMoveRequest>
+                    for CancelBrokerMoveSvc<T> {
+                        type Response = super::Broker;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CancelBrokerMoveRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Brokers>::cancel_broker_move(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CancelBrokerMoveSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

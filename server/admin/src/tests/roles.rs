@@ -88,6 +88,8 @@ fn one_of_each() -> Vec<Case> {
         Viewer "" brokers::actions::describe, a::DescribeBrokerRequest { namespace, broker };
         User "delete broker" brokers::actions::delete, a::DeleteBrokerRequest { namespace, broker };
         User "free broker name" brokers::actions::free_name, a::FreeBrokerNameRequest { namespace, broker, name };
+        User "move broker" brokers::actions::moves::move_broker, a::MoveBrokerRequest { namespace, broker, no_home: true };
+        User "cancel broker move" brokers::actions::moves::cancel_broker_move, a::CancelBrokerMoveRequest { namespace, broker };
         Admin "add domain" brokers::actions::domains::add_domain, a::BrokerDomainRequest { namespace, broker, domain };
         Admin "remove domain" brokers::actions::domains::remove_domain, a::BrokerDomainRequest { namespace, broker, domain };
         User "issue credentials" credentials::actions::issue, a::IssueRequest { namespace, broker };

@@ -3,6 +3,7 @@
 pub mod domains;
 pub(crate) mod home;
 pub mod limits;
+pub mod moves;
 
 use rookery_base::ids::BrokerId;
 use rookery_edge::auth::{Lifetime, generate_key};
@@ -112,6 +113,12 @@ pub async fn update(call: Call, r: admin::UpdateBrokerRequest) -> ApiResult<admi
         }
         let url = patch.on_publish.as_ref().unwrap_or(&broker.settings.on_publish);
         patch.on_publish_headers = checked_headers(&caller, id, url.as_deref(), &r.on_publish_headers)?;
+        if cut_off.is_set() && broker.settings.home.is_none() {
+            let name = &broker.name;
+            return Err(ApiError::precondition(format!(
+                "cut_off needs a home, and broker {name} has none; `rookery broker move` gives it one"
+            )));
+        }
         let seconds = || cut_off.seconds(caller.state.cut_off_limit(id).as_secs());
         patch.cut_off_s = cut_off.is_set().then(seconds).transpose()?;
         Ok(match changes_limits {
@@ -201,6 +208,7 @@ pub(crate) fn message(caller: &Caller, id: BrokerId) -> ApiResult<admin::Broker>
         on_publish_headers: header_names(settings.on_publish_headers.as_ref()),
         on_publish_topics: hook.topics,
         on_publish_failure: name_of(hook.deliver_on_failure, ON_FAILURE).to_owned(),
+        last_move: state.move_of(id).map(|it| moves::message(state, it)),
         ..home::message(state, broker)
     })
 }

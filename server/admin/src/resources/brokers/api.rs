@@ -7,6 +7,7 @@ use rookery_proto::admin;
 
 use super::actions::domains::{add_domain, remove_domain};
 use super::actions::limits::preset_limits;
+use super::actions::moves::{cancel_broker_move, move_broker};
 use super::actions::{create, delete, describe, free_name, list, update};
 use crate::api::Catalog;
 use crate::api::grpc::grpc;
@@ -76,6 +77,39 @@ view!(admin::Broker as "Broker", |it| {
     costs: OrNull,
     /// With a home: which losses it outlives, in words.
     bears: OrNull,
+    /// Its running or latest move, if it has had one.
+    last_move: Omitted,
+});
+
+view!(admin::BrokerMove as "BrokerMove", |it| {
+    /// A later move has a higher number.
+    id,
+    /// Null if the broker was deleted.
+    namespace: OrNull,
+    /// The broker's name, or its ID if it was deleted.
+    broker,
+    /// The home before the move.
+    from_home: OrNull,
+    from_survive: OrNull,
+    /// The home after the move.
+    to_home: OrNull,
+    to_survive: OrNull,
+    /// `copying`, `pausing`, `switching`, `cleaning` or `done`; or else `reverting`, `discarding` or `cancelled`.
+    phase,
+    /// Null unless the move was cancelled.
+    cancelled_because: OrNull,
+    /// What delays the move.
+    obstacle: OrNull,
+    /// Sessions that have been copied.
+    sessions,
+    /// Queued messages that have been copied.
+    queued_messages,
+    /// Retained messages that have been copied.
+    retained_messages,
+    /// How often the move has disconnected the broker's clients.
+    pauses,
+    started_on: Time,
+    phase_started_on: Time,
 });
 
 /// The limits that differ from the broker's preset.
@@ -108,9 +142,9 @@ const CLIENT_CA: Field = body(
 );
 
 const HOME: Field =
-    body("home", Kind::Text, "The region whose nodes serve it; default: all nodes. It cannot be changed.");
+    body("home", Kind::Text, "The region whose nodes serve it; default: all nodes. Only a move changes it.");
 const SURVIVE: Field =
-    body("survive", Kind::Word(&["zone", "region"]), "With a home, the loss that it outlives. It cannot be changed.");
+    body("survive", Kind::Word(&["zone", "region"]), "With a home, the loss that it outlives. Only a move changes it.");
 const CUT_OFF: Field =
     body("cut_off", Kind::Word(&["stop", "serve"]), "What its home region does during a network partition.");
 const CUT_OFF_LIMIT: Field =
@@ -152,6 +186,8 @@ pub fn register(catalog: &mut Catalog) {
         free_name(FreeBrokerNameRequest) -> FreeNameReply {};
         add_domain(BrokerDomainRequest) -> Broker;
         remove_domain(BrokerDomainRequest) -> Broker;
+        move_broker(MoveBrokerRequest) -> Broker;
+        cancel_broker_move(CancelBrokerMoveRequest) -> Broker;
         issue(IssueRequest) -> IssueReply;
         revoke(RevokeRequest) -> RevokeReply;
         unrevoke(UnrevokeRequest) -> UnrevokeReply;
@@ -191,6 +227,19 @@ pub fn register(catalog: &mut Catalog) {
         /// Gives up a former name of a broker. Its host name ends, and others can take the name.
         DELETE BROKER_PATH "/former_names/{name}", freeBrokerName [if_match]:
         free_name(FreeBrokerNameRequest { namespace: NAMESPACE, broker: BROKER, name: FORMER_NAME });
+        /// Begins to move a broker to another home, or to none. Its `last_move` shows the progress. Also succeeds if that
+        /// move is under way, or the broker is already there.
+        POST BROKER_PATH "/move", moveBroker: move_broker(MoveBrokerRequest {
+            namespace: NAMESPACE, broker: BROKER,
+            home: body("home", Kind::Text, "The new home region. Set either this or `no_home`."),
+            no_home: body("no_home", Kind::Flag, "All nodes will serve the broker."),
+            survive: Field { doc: "With a home, the failure that it tolerates; default: `zone`.", ..SURVIVE },
+            cut_off: Field { doc: "What the new home does during a network partition; default: unchanged with `zone`.", ..CUT_OFF },
+            cut_off_limit: Field { doc: "With `serve`: for how many seconds; default: unchanged, or one day.", ..CUT_OFF_LIMIT },
+        });
+        /// Cancels the move of a broker that has not switched to its new home yet.
+        DELETE BROKER_PATH "/move", cancelBrokerMove:
+            cancel_broker_move(CancelBrokerMoveRequest { namespace: NAMESPACE, broker: BROKER });
         /// Gives a broker a custom domain. Needs an administrator of the whole cluster.
         POST BROKER_PATH "/domains", addDomain: add_domain(BrokerDomainRequest {
             namespace: NAMESPACE, broker: BROKER, domain: required(body("domain", Kind::Text, "A host name outside `node.domain`.")),

@@ -39,6 +39,7 @@ use crate::api::health::Seen;
 use crate::api::{
     Access, ApiError, ApiErrorKind, ApiResult, BackupAsked, BackupFailure, BackupPart, Call, Caller, rfc3339,
 };
+use crate::resources::brokers::actions::moves;
 use crate::resources::links::actions::warnings as bridge_warnings;
 use crate::resources::tokens::actions::{made_before, warning_of_expiry};
 
@@ -77,6 +78,7 @@ pub async fn status(call: Call, _: admin::StatusRequest) -> ApiResult<admin::Sta
     let (ready, settled) = (cluster.ready(), cluster.settled());
     let seen = Seen { own: cluster.me(), state: &state, members: &members, groups: &groups, reports: &reports };
     let backups = backups::status(&caller);
+    let moves = Vec::from_iter(state.moves().map(|it| moves::message(&state, it)));
     Ok(admin::StatusReply {
         node: cluster.me().0,
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -88,6 +90,7 @@ pub async fn status(call: Call, _: admin::StatusRequest) -> ApiResult<admin::Sta
             drops,
             backups.iter().filter_map(backups::warning).collect(),
             bridges,
+            moves.iter().filter_map(moves::warning).collect(),
             warning_of_expiry(caller.service()).into_iter().collect(),
         ]
         .concat(),
@@ -95,6 +98,7 @@ pub async fn status(call: Call, _: admin::StatusRequest) -> ApiResult<admin::Sta
         in_minority: seen.lost_majority(true).or_else(|| seen.lost_majority(false)).is_some(),
         broken_links: seen.broken_links(),
         drains: seen.drains(),
+        moves,
         backups,
         settings: Some(maintenance::settings(&state)),
         ready: ready.is_ok(),

@@ -36,6 +36,8 @@ view!(admin::StatusReply as "ClusterStatus", |it| {
     broken_links,
     /// The nodes that are drained, or are being drained.
     drains,
+    /// The moves of brokers that are not finished.
+    moves,
     settings,
     /// Null unless backups are scheduled.
     backups,

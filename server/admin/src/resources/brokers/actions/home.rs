@@ -47,13 +47,24 @@ impl CutOff {
 
 /// The home of a new broker.
 pub fn parse(region: &str, survive: &str, cut_off: CutOff) -> ApiResult<Option<BrokerHome>> {
+    let Some(home) = parse_place(region, survive, cut_off)? else { return Ok(None) };
+    Ok(Some(BrokerHome { cut_off_s: cut_off.seconds(0)?, ..home }))
+}
+
+/// A home whose [`BrokerHome::cut_off_s`] the caller must still set.
+pub fn parse_place(region: &str, survive: &str, cut_off: CutOff) -> ApiResult<Option<BrokerHome>> {
     let survive = word("survive", survive, SURVIVE)?;
     if region.is_empty() {
         let needs_home = survive.is_some() || cut_off.is_set();
         return if needs_home { Err(ApiError::invalid("survive and cut_off need a home")) } else { Ok(None) };
     }
     let (region, survives_region) = (region.to_owned(), survive.unwrap_or(false));
-    Ok(Some(BrokerHome { region, survives_region, cut_off_s: cut_off.seconds(0)?, served_cut_off: false }))
+    Ok(Some(BrokerHome { region, survives_region, ..BrokerHome::default() }))
+}
+
+/// The fields `home` and `survive`, which are empty without a home.
+pub fn texts(home: Option<&BrokerHome>) -> (String, String) {
+    home.map(|it| (it.region.clone(), name_of(it.survives_region, SURVIVE).to_owned())).unwrap_or_default()
 }
 
 pub fn audit(about: About, home: Option<&BrokerHome>) -> About {
