@@ -145,6 +145,12 @@ impl State {
         self.pauses.get(&broker).copied().unwrap_or_default()
     }
 
+    /// The index of the pause or restore that brought the broker's retained messages into its cell; 0 if they were
+    /// always there. A node's copy with an earlier version may contain deleted messages.
+    pub fn retained_version(&self, broker: BrokerId) -> LogIndex {
+        self.retained_versions.get(&broker).copied().unwrap_or_default()
+    }
+
     /// The node that does the work of a move: a live one, in the target's region if possible.
     pub fn coordinator_of(&self, moving: &BrokerMove) -> Option<NodeId> {
         let region = moving.to.as_ref().or(moving.from.as_ref()).map(|home| &home.region);
@@ -232,6 +238,9 @@ fn advance(state: &mut State, cx: Cx, mut moving: BrokerMove) -> Result<(), Refu
             let mut broker = Broker::clone(brokers::existing(state, moving.broker)?);
             broker.settings.home.clone_from(&moving.to);
             brokers::store(state, cx, broker, true);
+            if moving.changes_cell() {
+                state.retained_versions.insert(moving.broker, moving.step);
+            }
             MovePhase::Switching
         }
         MovePhase::Reverting if moving.cancelled.is_some() => MovePhase::Discarding,
@@ -293,6 +302,7 @@ pub(super) fn cancel(state: &mut State, cx: Cx, is_affected: impl Fn(&BrokerMove
 /// Call this just before a broker is deleted. An unfinished move stays until the shards have dropped its copy.
 pub(super) fn forget(state: &mut State, cx: Cx, broker: BrokerId) {
     state.pauses.remove(&broker);
+    state.retained_versions.remove(&broker);
     if let Some(moving) = state.moves.remove(&broker).filter(|it| !it.phase.is_over()) {
         let cancelled = Some("the broker was deleted".to_owned());
         enter(state, cx, BrokerMove { cancelled, ..BrokerMove::clone(&moving) }, MovePhase::Discarding);

@@ -91,6 +91,8 @@ pub struct State {
     pub(super) moves: OrdMap<BrokerId, Arc<BrokerMove>>,
     /// See [`State::last_pause`].
     pub(super) pauses: OrdMap<BrokerId, LogIndex>,
+    /// See [`State::retained_version`].
+    pub(super) retained_versions: OrdMap<BrokerId, LogIndex>,
     /// Only in a node's view: what the lease groups of homes have applied on that node.
     #[serde(skip)]
     pub(super) home_leases: OrdMap<CellId, Arc<State>>,

@@ -399,6 +399,7 @@ pub(super) fn digests(
     let brokers = found.into_iter().map(|(broker, digests)| proto::BrokerDigests {
         broker: Some(wire::broker_name(broker)),
         sums: digests.to_vec(),
+        version: 0,
     });
     Ok(proto::RetainedDigestsReply {
         brokers: brokers.collect(),
@@ -429,7 +430,7 @@ pub(super) async fn ranges(
     let part = |Part { from, sum }| proto::RetainedPart { from, sum };
     let answers = answers.into_iter().map(|it| proto::RetainedParts { parts: it.into_iter().map(part).collect() });
     let records = found.into_iter().map(|(topic, record)| wire::record(topic, record)).collect();
-    Ok(proto::RetainedRangesReply { answers: answers.collect(), records, sound: store.sound() })
+    Ok(proto::RetainedRangesReply { answers: answers.collect(), records, sound: store.sound(), version: 0 })
 }
 
 fn named(broker: Option<proto::BrokerName>) -> Result<BrokerId, Status> {

@@ -99,7 +99,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let seen = [1, 2, 2, 4, 3, 99].map(|seen| InterestReply { seen }.encode_to_vec());
     let broker = Some(BrokerName { high: 0, low: 9 });
     let digests = |more| {
-        let brokers = vec![BrokerDigests { broker, sums: (0..64).collect() }];
+        let brokers = vec![BrokerDigests { broker, sums: (0..64).collect(), version: 0 }];
         let (latest, wall, now, complete_at) = (7 << 16, 7, 7, 6);
         RetainedDigestsReply {
             brokers,
@@ -119,7 +119,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         |topic: &str, message| RetainedRecord { topic: topic.into(), time: 7 << 16, node: 2, expires: 9, message };
     let records = vec![record("t/1", message), record("t/2", None)];
     let answers = vec![RetainedParts { parts: vec![RetainedPart { from: "u".into(), sum: 1 }] }];
-    let ranges = RetainedRangesReply { answers, records, sound: true }.encode_to_vec();
+    let ranges = RetainedRangesReply { answers, records, sound: true, version: 0 }.encode_to_vec();
     let narrowed = talk(4, &[digests(false), ranges.clone(), ranges.clone()]);
     let last = RetainedRangesReply { answers: vec![RetainedParts::default()], ..<_>::default() }.encode_to_vec();
     let copied = [digests(true), ranges, last.clone(), last, digests(false)];

@@ -176,6 +176,9 @@ pub struct BrokerDigests {
     /// A checksum for each of 64 buckets.
     #[prost(fixed64, repeated, tag = "2")]
     pub sums: ::prost::alloc::vec::Vec<u64>,
+    /// The version of the callee's copy. It rises when the broker moves into the cell, or is restored.
+    #[prost(uint64, tag = "3")]
+    pub version: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RetainedRangesRequest {
@@ -209,6 +212,9 @@ pub struct RetainedRangesReply {
     /// The same as in RetainedDigestsReply.
     #[prost(bool, tag = "3")]
     pub sound: bool,
+    /// The same as in BrokerDigests.
+    #[prost(uint64, tag = "4")]
+    pub version: u64,
 }
 /// The parts of a range that the caller has yet to compare.
 #[derive(Clone, PartialEq, ::prost::Message)]
