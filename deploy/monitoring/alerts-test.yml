@@ -206,6 +206,31 @@ tests:
               summary: "Broker b2 overloads a. Bottleneck: disk"
               description: Its clients are slowed down. `rookery cluster status` names the broker and the saturated nodes.
 
+  - name: a move has an obstacle, and then stays in its second pause
+    interval: 1m
+    input_series:
+      - {series: 'rookery_ready{instance="a"}', values: 1x30}
+      - {series: 'rookery_move_delayed{instance="a", broker="b"}', values: 1x6 0x23}
+      - {series: 'rookery_move_pauses{instance="a", broker="b"}', values: 1x6 2x23}
+      - {series: 'rookery_move_paused{instance="a", broker="b"}', values: 1 0x5 1x23}
+    alert_rule_test:
+      - {alertname: RookeryMoveStuck, eval_time: 8m}
+      - {alertname: RookeryMovePaused, eval_time: 8m}
+      - alertname: RookeryMoveStuck
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning, broker: b}
+            exp_annotations:
+              summary: The move of broker b does not finish
+              description: "`rookery cluster status` names the obstacle. Remove it, or cancel the move."
+      - alertname: RookeryMovePaused
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: critical, broker: b}
+            exp_annotations:
+              summary: Broker b is not served, because its move is stuck in the pause
+              description: "`rookery cluster status` names the obstacle."
+
   - name: backups fail until one is overdue
     interval: 1m
     input_series:

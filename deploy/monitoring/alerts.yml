@@ -114,6 +114,23 @@ groups:
           summary: "The home {{ $labels.home }} is cut off from the cluster"
           description: Revocations do not reach it, and each broker there stops at its cut-off limit. Repair the links to the other regions.
 
+      # A node that is not ready may have old metadata.
+      - alert: RookeryMoveStuck
+        expr: max by (job, namespace, broker) ((rookery_move_delayed == 1 or rookery_move_pauses > 1) and on (job, instance) rookery_ready == 1)
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The move of broker {{ $labels.broker }} does not finish"
+          description: "`rookery cluster status` names the obstacle. Remove it, or cancel the move."
+
+      - alert: RookeryMovePaused
+        expr: max by (job, namespace, broker) (rookery_move_paused == 1 and on (job, instance) rookery_ready == 1)
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Broker {{ $labels.broker }} is not served, because its move is stuck in the pause"
+          description: "`rookery cluster status` names the obstacle."
+
       - alert: RookeryLinkBroken
         expr: rookery_link_relayed == 1
         for: 5m

@@ -190,7 +190,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Command::Usage(with) => usage::run(&Api::find(&with.api)?, with.command),
         Command::Ceiling(with) => ceilings::run(&Api::find(&with.api)?, with.command),
         Command::Namespace(with) => namespace::run(&Api::find(&with.api)?, with.command),
-        Command::Broker(with) => broker::run(&Api::find(&with.api)?, with.command),
+        Command::Broker(with) => broker::run(&with.api, with.command),
         Command::User(with) => user::run(&Api::find(&with.api)?, with.command),
         Command::Export(command) => commands::definitions::export(command),
         Command::Diff(command) => commands::definitions::diff(&command),

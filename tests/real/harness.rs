@@ -74,10 +74,14 @@ pub async fn turn(nodes: u64) -> SemaphorePermit<'static> {
 
 /// A new folder in which `rookery dev` creates a cluster with [`FEW_SHARDS`].
 pub fn folder_with_few_shards() -> PathBuf {
+    few_shards_in("")
+}
+
+fn few_shards_in(region: &str) -> PathBuf {
     let folder = folder();
     let layout = Layout::open(&folder).expect("is made");
     let ports = Ports::choose(1, PortChoice::Auto, &mut CLAIMS.lock().expect("no holder panics")).expect("free ports");
-    layout.write_config(1, &ports, "").expect("is written");
+    layout.write_config(1, &ports, region).expect("is written");
     let settings = std::fs::read_to_string(layout.config_file(1)).expect("reads");
     let settings = settings.replace("[cluster]\n", &format!("[cluster]\nshards = {FEW_SHARDS}\n"));
     std::fs::write(layout.config_file(1), settings).expect("is written");
@@ -87,6 +91,13 @@ pub fn folder_with_few_shards() -> PathBuf {
 /// Three nodes.
 pub async fn three() -> Running {
     start(3).await
+}
+
+/// Three nodes in one region.
+pub async fn three_in(region: &str) -> Running {
+    let folder = few_shards_in(region);
+    std::fs::write(folder.join("regions"), region).expect("is written");
+    start_in(Path::new(PROGRAM), &folder, 3).await
 }
 
 /// A cluster with this many nodes.

@@ -157,6 +157,15 @@ impl Comparison<'_> {
         for (event, id, it) in differences(&before.brokers, &now.brokers) {
             self.add(self.in_broker(*id), (RevisedKind::Broker, event), id, &it.name);
         }
+        // Each phase of a move is a change of its broker. Reports of progress would crowd out other revisions.
+        for (_, id, moving) in differences(&before.moves, &now.moves) {
+            if let Some(broker) = now.broker(*id)
+                && before.broker(*id) == Some(broker)
+                && before.move_of(*id).is_none_or(|old| old.step != moving.step)
+            {
+                self.add(self.in_broker(*id), (RevisedKind::Broker, RevisionEvent::Updated), id, &broker.name);
+            }
+        }
     }
 
     fn resources_of_brokers(&mut self) {

@@ -59,6 +59,7 @@ mod limits;
 mod logins;
 mod messages;
 mod migration;
+mod moves;
 mod one_broker;
 mod pages;
 mod passwords;
@@ -299,17 +300,22 @@ impl World {
     }
 
     async fn add_nodes(&self, names: &[&str]) {
-        for (name, id) in names.iter().zip(1..) {
-            let add = CommandBody::AddNode {
-                name: (*name).into(),
-                key_hash: [id; 32],
-                join_token: None,
-                voter_eligible: true,
-            };
+        self.add_nodes_in(names.iter().map(|name| (*name, ""))).await;
+    }
+
+    /// Adds live nodes with these names and regions.
+    async fn add_nodes_in(&self, nodes: impl IntoIterator<Item = (&str, &str)>) {
+        for ((name, region), id) in nodes.into_iter().zip(1..) {
+            let add =
+                CommandBody::AddNode { name: name.into(), key_hash: [id; 32], join_token: None, voter_eligible: true };
             let register = CommandBody::RegisterIncarnation {
                 node: NodeId(id.into()),
                 incarnation: IncarnationNumber(1),
-                card: NodeCard { version: env!("CARGO_PKG_VERSION").into(), ..NodeCard::default() },
+                card: NodeCard {
+                    region: region.into(),
+                    version: env!("CARGO_PKG_VERSION").into(),
+                    ..NodeCard::default()
+                },
             };
             for body in [add, register] {
                 self.metadata.propose(body).await.unwrap().1.into_result().unwrap();

@@ -1,6 +1,7 @@
 //! `rookery broker`.
 
-mod show;
+mod moves;
+pub(super) mod show;
 
 use std::path::Path;
 
@@ -18,7 +19,7 @@ use crate::cli::args::{Condition, WhichBroker, seconds};
 use crate::cli::commands::hooks::HookFlags;
 use crate::cli::commands::namespaces::name_is_free;
 use crate::cli::commands::{access, credentials, keys, logins};
-use crate::cli::connect::{Api, call, read_file, request_id};
+use crate::cli::connect::{Api, ApiOptions, call, read_file, request_id};
 use crate::cli::pages::{Paging, read_pages};
 use crate::cli::terminal::Confirmation;
 use crate::cli::{Failure, output};
@@ -85,7 +86,7 @@ pub enum BrokerCommand {
         auth: Auth,
         #[command(flatten)]
         hook: HookFlags,
-        /// The broker's home region, where its clients get the lowest latency. It cannot be changed later.
+        /// The broker's home region, where its clients get the lowest latency. `broker move` changes it.
         #[arg(long, value_name = "REGION", value_parser = clap::builder::NonEmptyStringValueParser::new())]
         home: Option<String>,
         /// The failure that it tolerates; default: zone. With `region`, each commit takes a round trip to another region.
@@ -122,6 +123,11 @@ pub enum BrokerCommand {
         #[command(flatten)]
         condition: Condition,
     },
+    /// Move a broker to another home region, or to none, while it is served.
+    ///
+    /// Its data is copied first. Then its clients are disconnected, and resume their sessions after a short pause. The
+    /// command waits until the new home serves. If that move is already under way, it only waits.
+    Move(moves::MoveOptions),
     /// List the brokers of a namespace.
     List {
         /// Name or ID of the namespace.
@@ -187,7 +193,8 @@ pub enum BrokerCommand {
     },
 }
 
-pub fn run(api: &Api, command: BrokerCommand) -> Result<(), Failure> {
+pub fn run(options: &ApiOptions, command: BrokerCommand) -> Result<(), Failure> {
+    let api = &Api::find(options)?;
     match command {
         BrokerCommand::Create {
             which: WhichBroker { name, namespace },
@@ -287,6 +294,7 @@ pub fn run(api: &Api, command: BrokerCommand) -> Result<(), Failure> {
             call!(api, BrokersClient.delete(message))?;
             output::done(api.output, &format!("broker {name} is deleted"));
         }
+        BrokerCommand::Move(asked) => return moves::run(options, &asked),
         BrokerCommand::Access(command) => return access::run(api, command),
         BrokerCommand::Keys(command) => return keys::run(api, command),
         BrokerCommand::Rename { which: WhichBroker { name, namespace }, new_name } => {

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use rookery_admin::api::rfc3339;
+use rookery_admin::resources::brokers::actions::moves::broker_of;
 use rookery_base::plain::plain;
 use rookery_config::Flags;
 use rookery_edge::auth::Lifetime;
@@ -31,6 +32,7 @@ use self::backup::BackupOptions;
 use self::drain::{DrainOptions, NodeChoice};
 use crate::cli::Failure;
 use crate::cli::args::{seconds, with_port};
+use crate::cli::commands::brokers::show::move_line;
 use crate::cli::commands::{serve, service};
 use crate::cli::connect::{Api, ApiOptions, call, request_id};
 use crate::cli::output::{self, Output};
@@ -349,7 +351,15 @@ fn summary(reply: &StatusReply) -> String {
     let warnings = reply.warnings.iter().map(|warning| format!("warning: {}", plain(warning)));
     let bears = (!reply.bears.is_empty()).then(|| format!("tolerates the loss of: {}", plain(&reply.bears)));
     let backup = reply.backups.as_ref().map(backup::status_line);
-    std::iter::once(first).chain(problems).chain(bears).chain(backup).chain(warnings).collect::<Vec<_>>().join("\n")
+    let moves = reply.moves.iter().map(|it| format!("move of broker {} {}", broker_of(it), plain(&move_line(it))));
+    std::iter::once(first)
+        .chain(problems)
+        .chain(bears)
+        .chain(backup)
+        .chain(moves)
+        .chain(warnings)
+        .collect::<Vec<_>>()
+        .join("\n")
 }
 
 /// Prints a row for each node that measured, with a column for each node that it measured.

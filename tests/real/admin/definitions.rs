@@ -99,6 +99,7 @@ async fn a_refused_file_changes_nothing_and_only_prune_deletes() {
     let before = cli(&cluster, "audit --output json").await;
     for (lines, error) in [
         ("queues:\n    - name: jobs\n      filter: b", "f.yaml:8: queue demo/hello/jobs: filter is fixed"),
+        ("home: eu", "run `rookery broker move` first"),
         ("queues: [{name: q, filter: a, replay_only: true}]", "f.yaml:6: queue demo/hello/q: "),
         ("queues: [{name: q, filter: a}, {name: Q, filter: a}]", "defined twice"),
         ("access:\n      user_topics:\n        deny:\n        - a\n        - a/#/b", "f.yaml:10: access demo/hello: "),

@@ -1,5 +1,6 @@
 //! Nodes that join, stop, die and are removed.
 
+mod broker_move;
 mod dev_regions;
 mod every_shard;
 mod home_region;

@@ -10,6 +10,7 @@ mod history;
 mod hubs;
 mod ingests;
 mod links;
+mod moves;
 mod names;
 mod nodes;
 mod props;

@@ -1,6 +1,7 @@
 // Namespaces and brokers.
 
 import { call } from "../api.js";
+import { homeCell, moveAction } from "../brokers/moves.js";
 import { h } from "../dom.js";
 import { duration, time } from "../format.js";
 import { inNamespace } from "../forms/command.js";
@@ -90,9 +91,9 @@ export function brokersPage({ scope, signal }) {
         call("listBrokers", { ...scope, ...page }),
         coversNamespace() ? call("listHubs", scope) : [],
       ]);
-      return brokers.map((it) => ({ ...it, hub: hubs.find((hub) => hub.broker === it.name) }));
+      return brokers.map((it) => ({ ...it, broker: it, hub: hubs.find((hub) => hub.broker === it.name) }));
     },
-    cells: ({ name, description, endpoint, home, expiration, hub, preset, cut_off }) => ({
+    cells: ({ broker, name, description, endpoint, home, expiration, hub, preset, cut_off }) => ({
       Name: [
         h("a", { href: href("overview", { broker: name }) }, name),
         " ",
@@ -100,7 +101,7 @@ export function brokersPage({ scope, signal }) {
         h("small", {}, description),
       ],
       Endpoint: mono(endpoint),
-      Home: home ?? "none",
+      Home: homeCell(broker),
       "Credentials expire": expiration ? `after ${duration(expiration * 1000)}` : "never",
       Actions: [
         action("Edit", "updateBroker", {
@@ -119,6 +120,7 @@ export function brokersPage({ scope, signal }) {
               : []),
           ],
         }),
+        coversNamespace() && moveAction(scope, broker),
         !hub &&
           coversNamespace() &&
           action("Rename", "updateBroker", {

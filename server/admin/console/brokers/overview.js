@@ -13,6 +13,7 @@ import { sampler } from "../topics/feed.js";
 import { absent, badge, card, sizeCell, table } from "../widgets.js";
 import { howToConnect } from "./connect.js";
 import { Readings, USAGE_EVERY_MS } from "./figures.js";
+import { moveNotice, runningMove } from "./moves.js";
 import { incomplete } from "./usage.js";
 
 /** @import {Child} from "../dom.js" */
@@ -29,7 +30,8 @@ const known = new Map();
 
 /** @param {Scope} scope */
 async function plots(scope) {
-  const { brokers, complete } = await call("readUsage", scope);
+  const [{ brokers, complete }, broker] = await Promise.all([call("readUsage", scope), call("describeBroker", scope)]);
+  const move = runningMove(broker);
   const readings = known.get(scope.brokerId) ?? new Readings();
   known.set(scope.brokerId, readings);
   readings.add(brokers[0], complete);
@@ -49,7 +51,7 @@ async function plots(scope) {
     tile("Queued bytes", href("clients", { sort: "queued_bytes" }), [readings.gauge("queued_bytes")], true),
     tile("Retained bytes", href("topics"), [readings.gauge("retained_bytes")], true),
   ];
-  return [h("div", { class: "tiles wide" }, tiles), incomplete(complete)];
+  return [move && moveNotice(move), h("div", { class: "tiles wide" }, tiles), incomplete(complete)];
 }
 
 /** @param {Scope} scope */

@@ -2,6 +2,7 @@
 
 import { durationField } from "../admin/resource.js";
 import { call, connection, moveOn } from "../api.js";
+import { moveNotice } from "../brokers/moves.js";
 import { queuedBytes } from "../brokers/usage.js";
 import { h } from "../dom.js";
 import { count, duration } from "../format.js";
@@ -62,6 +63,7 @@ function health(status, members) {
     }),
     problems.map((text) => notice("bad", text)),
     warnings.map((text) => notice("warn", text)),
+    status.moves.filter((move) => !move.obstacle).map(moveNotice),
     drains(status),
     moves(status),
     status.in_minority &&

@@ -91,6 +91,7 @@ async fn it_cannot_widen_its_scope_and_ends_with_its_broker() {
     for request in [
         ask(Method::DELETE, "/demo/brokers/hello", Value::Null),
         ask(Method::PATCH, "/demo/brokers/hello", json!({"name": "other"})),
+        ask(Method::POST, "/demo/brokers/hello/move", json!({"home": "eu"})),
         ask(Method::PATCH, "/demo", json!({"name": "other"})),
         get("/demo/brokers/hello/links?incoming=true"),
     ] {

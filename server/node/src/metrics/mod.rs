@@ -2,6 +2,7 @@
 
 mod load;
 mod memory;
+pub mod moves;
 pub mod queues;
 pub mod sys_topics;
 pub mod usage;

@@ -55,6 +55,7 @@ impl Health for NodeHealth {
         self.admin.features.metrics(page);
         metrics::budgets(&cells.cluster().budgets, page);
         metrics::usage::metrics(&super::usage::here(cells, |_| true).by_broker(), &view, page);
+        metrics::moves::metrics(&view, page);
         metrics::load(&self.admin.links.load(), &super::load::backlog(cells), page);
         self.ports.get().into_iter().for_each(|ports| ports.metrics(page));
         self.admin.certificates.metrics(page);

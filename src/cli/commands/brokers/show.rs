@@ -2,8 +2,10 @@
 
 use rookery_admin::api::view::View as _;
 use rookery_admin::resources::brokers::actions::limits::preset_limits;
+use rookery_admin::resources::brokers::actions::moves::phase_of;
 use rookery_admin::resources::brokers::api;
-use rookery_proto::admin::Broker;
+use rookery_metadata::MovePhase;
+use rookery_proto::admin::{Broker, BrokerMove, BrokerUsage};
 use serde_json::{Value, json};
 
 use crate::cli::commands::keys::summed_up;
@@ -37,11 +39,59 @@ const HOME_FIELDS: &[&str] = &["home", "survive", "cut_off", "cut_off_limit", "c
 
 pub fn show(output: Output, broker: &Broker) {
     let mut object = object(broker);
+    let mut fields = [FIELDS, if broker.home.is_empty() { &[] } else { HOME_FIELDS }].concat();
     if output == Output::Table {
         object["limits"] = own_limits(broker).into();
         object["keys"] = summed_up(&broker.keys).into();
+        if let Some(moving) = &broker.last_move {
+            object["last_move"] = move_line(moving).into();
+            fields.push("last_move");
+        }
     }
-    output::object(output, &[FIELDS, if broker.home.is_empty() { &[] } else { HOME_FIELDS }].concat(), &object);
+    output::object(output, &fields, &object);
+}
+
+/// A broker's `home` and `survive` in words.
+pub fn place(home: &str, survive: &str) -> String {
+    match home {
+        "" => "no home".to_owned(),
+        _ if survive.eq_ignore_ascii_case("region") => format!("the home {home} (--survive region)"),
+        _ => format!("the home {home}"),
+    }
+}
+
+pub fn move_line(moving: &BrokerMove) -> String {
+    let from = place(&moving.from_home, &moving.from_survive);
+    let to = place(&moving.to_home, &moving.to_survive);
+    format!("from {from} to {to}; {}", progress(moving, None))
+}
+
+/// The phase of a move in words, with its obstacle.
+pub fn progress(moving: &BrokerMove, totals: Option<&BrokerUsage>) -> String {
+    let count = |copied: u64, total: fn(&BrokerUsage) -> u64| match totals {
+        // Clients may have consumed messages since they were copied.
+        Some(totals) => format!("{copied} of {}", total(totals).max(copied)),
+        None => copied.to_string(),
+    };
+    let detail = match phase_of(moving) {
+        Some(MovePhase::Copying) => format!(
+            "{} sessions, {} queued messages, {} retained messages",
+            count(moving.sessions, |it| it.sessions),
+            count(moving.queued_messages, |it| it.queued_messages),
+            count(moving.retained_messages, |it| it.retained_messages),
+        ),
+        Some(MovePhase::Pausing) => "clients wait while the last changes are copied".to_owned(),
+        Some(MovePhase::Switching) => "clients wait for the new copy to open".to_owned(),
+        Some(MovePhase::Reverting) => "clients wait for the old copy to open again".to_owned(),
+        Some(MovePhase::Cleaning) => "clients are served, and the old copy is being deleted".to_owned(),
+        Some(MovePhase::Discarding) => "the new copy is being deleted".to_owned(),
+        Some(MovePhase::Cancelled) => moving.cancelled_because.clone(),
+        Some(MovePhase::Done) | None => moving.phase_started_on.clone(),
+    };
+    match moving.obstacle.as_str() {
+        "" => format!("{}: {detail}", moving.phase),
+        obstacle => format!("{}: {detail}; delayed: {obstacle}", moving.phase),
+    }
 }
 
 fn own_limits(broker: &Broker) -> String {

@@ -69,7 +69,7 @@ fn setting(model: &Model, field: &Field) -> Value {
     if let Some(default) = model.spec.defaults.get(field.name).filter(|it| !it.is_null()) {
         schema["default"] = default.clone();
     }
-    if model.is_fixed(field.name) {
+    if model.is_fixed(field.name) && model.spec.fixed_changed_by.is_empty() {
         schema["description"] = format!("Fixed at creation. {}", field.doc).into();
     } else if model.spec.sticky.contains(&field.name) {
         schema["description"] = format!("{} If it is left out, it stays as it is.", field.doc).into();

@@ -79,10 +79,11 @@ pub async fn status(call: Call, _: admin::StatusRequest) -> ApiResult<admin::Sta
     let seen = Seen { own: cluster.me(), state: &state, members: &members, groups: &groups, reports: &reports };
     let backups = backups::status(&caller);
     let moves = Vec::from_iter(state.moves().map(|it| moves::message(&state, it)));
+    let (paused_moves, delayed_moves) = moves::findings(&moves);
     Ok(admin::StatusReply {
         node: cluster.me().0,
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        problems: seen.problems(&ready, &settled),
+        problems: [seen.problems(&ready, &settled), paused_moves].concat(),
         warnings: [
             seen.warnings(),
             cluster.warnings(),
@@ -90,7 +91,7 @@ pub async fn status(call: Call, _: admin::StatusRequest) -> ApiResult<admin::Sta
             drops,
             backups.iter().filter_map(backups::warning).collect(),
             bridges,
-            moves.iter().filter_map(moves::warning).collect(),
+            delayed_moves,
             warning_of_expiry(caller.service()).into_iter().collect(),
         ]
         .concat(),

@@ -289,7 +289,13 @@ fn changed_settings(model: &Model, current: &Settings, given: &Settings, is_part
             continue;
         }
         if model.is_fixed(field.name) {
-            return Err(fixed(field.name, old, &new));
+            return Err(match model.spec.fixed_changed_by {
+                "" => fixed(field.name, old, &new),
+                command => ApiError::precondition(format!(
+                    "{} is {old}, and a file cannot change it to {new}: keep that value, or run `{command}` first",
+                    field.name
+                )),
+            });
         }
         changed.insert(field.name.to_owned(), new);
     }

@@ -35,6 +35,8 @@ pub struct Spec {
     /// Further settings. One with the name of a route's field replaces that field.
     pub extra: Vec<Field>,
     pub secrets: &'static [&'static str],
+    /// The command that changes its fixed settings; empty if there is none.
+    pub fixed_changed_by: &'static str,
     /// Settings that keep their value if the definition leaves them out.
     pub sticky: &'static [&'static str],
     /// Settings that are not stored as such, and so are never compared.

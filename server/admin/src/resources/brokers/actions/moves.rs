@@ -72,11 +72,16 @@ pub fn phase_of(moving: &admin::BrokerMove) -> Option<MovePhase> {
     PHASES.iter().find(|(name, _)| *name == moving.phase).map(|(_, phase)| *phase)
 }
 
-pub(crate) fn message(state: &State, moving: &BrokerMove) -> admin::BrokerMove {
-    let (namespace, broker) = match broker_by_id(state, moving.broker) {
+/// The names of the namespace and the broker. A deleted broker has only its ID.
+pub fn names(state: &State, moving: &BrokerMove) -> (String, String) {
+    match broker_by_id(state, moving.broker) {
         Ok((namespace, broker)) => (namespace.name.to_string(), broker.name.to_string()),
         Err(_) => (String::new(), moving.broker.to_string()),
-    };
+    }
+}
+
+pub(crate) fn message(state: &State, moving: &BrokerMove) -> admin::BrokerMove {
+    let (namespace, broker) = names(state, moving);
     let (from_home, from_survive) = home::texts(moving.from.as_ref());
     let (to_home, to_survive) = home::texts(moving.to.as_ref());
     admin::BrokerMove {
@@ -107,9 +112,17 @@ pub fn broker_of(moving: &admin::BrokerMove) -> String {
     }
 }
 
-/// The warning of the cluster's status, if the move has an obstacle.
-pub(crate) fn warning(moving: &admin::BrokerMove) -> Option<String> {
-    let admin::BrokerMove { phase, obstacle, .. } = moving;
-    (!obstacle.is_empty())
-        .then(|| format!("the move of broker {} is delayed while {phase}: {obstacle}", broker_of(moving)))
+/// The problems and the warnings of the cluster's status. An obstacle is a problem if clients wait for it.
+pub(crate) fn findings(moves: &[admin::BrokerMove]) -> (Vec<String>, Vec<String>) {
+    let mut problems = Vec::new();
+    let mut warnings = Vec::new();
+    for moving in moves.iter().filter(|it| !it.obstacle.is_empty()) {
+        let broker = broker_of(moving);
+        if phase_of(moving).is_some_and(MovePhase::is_paused) {
+            problems.push(format!("broker {broker} is not served until its move continues: {}", moving.obstacle));
+        } else {
+            warnings.push(format!("the move of broker {broker} is delayed: {}", moving.obstacle));
+        }
+    }
+    (problems, warnings)
 }

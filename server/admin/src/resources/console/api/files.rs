@@ -26,6 +26,7 @@ const FILES: &[(&str, &str)] = embed![
     "api.js",
     "brokers/connect.js",
     "brokers/figures.js",
+    "brokers/moves.js",
     "brokers/overview.js",
     "brokers/usage.js",
     "clients/list.js",

@@ -35,6 +35,7 @@ impl Resource for Brokers {
                 ),
             ],
             secrets: &["on_publish_headers"],
+            fixed_changed_by: "rookery broker move",
             sticky: &["client_ca"],
             observed: &["uploaded_crls"],
             defaults: json!({
