@@ -46,6 +46,16 @@ pub enum Home {
 }
 
 impl Home {
+    /// Its value of `--survive`.
+    pub fn survive(self) -> &'static str {
+        if self == Self::Survive { "region" } else { "zone" }
+    }
+
+    /// Its value of `--cut-off`.
+    pub fn cut_off(self) -> &'static str {
+        if self == Self::Serve { "serve" } else { "stop" }
+    }
+
     /// The fewest nodes that give the home enough of them.
     fn least_nodes(self, regions: u32) -> u32 {
         if self == Self::Survive { 3 } else { 2 * regions + 1 }
@@ -306,8 +316,11 @@ impl RunOptions {
             Workload::Jobs if plan.upgrades() => Some("needs queue options that the last release lacks"),
             Workload::Usage if plan.upgrades() => Some("needs totals that the last release lacks"),
             Workload::Postgres if plan.upgrades() => Some("needs a destination that the last release lacks"),
+            Workload::Restore if plan.upgrades() => Some("needs commands that the last release lacks"),
             _ if hosts.is_empty() => None,
-            Workload::Backup | Workload::Hubs | Workload::Postgres => Some("needs the suite's own cluster"),
+            Workload::Backup | Workload::Hubs | Workload::Postgres | Workload::Restore => {
+                Some("needs the suite's own cluster")
+            }
             Workload::Ingest if rest.is_empty() => Some("needs --rest"),
             _ if workload.has_server() && callback.is_none() => Some("needs --callback"),
             _ => None,
@@ -318,7 +331,7 @@ impl RunOptions {
         let is_asked = |it: &Workload| self.workload.contains(it) || self.workload.contains(&Workload::All);
         let mut workloads: Vec<Workload> =
             Workload::each().filter(|it| is_asked(it) && obstacle(*it).is_none()).collect();
-        let only_by_name = [Workload::Hubs, Workload::Postgres, Workload::Usage];
+        let only_by_name = [Workload::Hubs, Workload::Postgres, Workload::Restore, Workload::Usage];
         workloads.extend(only_by_name.into_iter().filter(|it| self.workload.contains(it)));
         if self.workload.contains(&Workload::Quiet) || plan.has(Fault::is_overload) {
             workloads.push(Workload::Quiet);

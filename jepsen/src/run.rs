@@ -67,6 +67,7 @@ pub fn run(plan: &Plan, target: Target, folder: &Path, history: &Recorder) {
                 logs,
                 regions,
                 home: plan.home_machines(),
+                moves_brokers: plan.has(|fault| fault.name == "move"),
                 shards: plan.shards,
                 disks: has_disks,
                 clocks,
@@ -83,7 +84,7 @@ pub fn run(plan: &Plan, target: Target, folder: &Path, history: &Recorder) {
     }
 }
 
-fn record_failure(history: &Recorder, error: anyhow::Error) {
+pub fn record_failure(history: &Recorder, error: anyhow::Error) {
     history.record(match error.downcast() {
         Ok(StepFailed { step, error }) => Event::StepFailed { step, error },
         Err(error) => Event::HarnessFailed { error: format!("{error:#}") },
@@ -151,7 +152,7 @@ async fn on_own_cluster(plan: &Plan, cluster: &Rc<Cluster>, history: &Recorder) 
         }
         let failing = prepare(plan, &mut stage, MAX_NODES).await?;
         let servers = stage.env.servers.as_ref().context("no servers")?;
-        let nemesis = Nemesis::new(cluster, servers, &monitor, &newcomers, history, plan);
+        let nemesis = Nemesis::new(cluster, servers, &monitor, &newcomers, &stage, plan);
         nemesis.run(steps(&plan.faults, plan.hold, plan.seed), plan.time).await?;
         // What the clients still get is worth knowing even if the cluster does not say that it has recovered.
         cluster.settle().await.unwrap_or_else(|error| record_failure(history, error));

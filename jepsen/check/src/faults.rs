@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::history::{Effect, Entry, Event, Node, Time};
+use crate::history::{Effect, Entry, Event, Node, Placement, Time};
 
 /// How many of so many nodes may fail while the rest is certain to be a majority. The metadata has at most five voters.
 pub fn bearable(nodes: usize) -> usize {
@@ -48,17 +48,28 @@ pub fn spans(entries: &[Entry]) -> Vec<Span<'_>> {
     spans.into_values().collect()
 }
 
-/// A time in which no fault began or ended, and the members stayed the same.
+/// A time in which no fault began or ended, and the members and placements stayed the same.
 pub struct Period<'a> {
     /// The entry that began it.
     pub position: usize,
     pub from: Time,
     pub until: Time,
     pub members: &'a [Node],
-    /// Those of them in the brokers' home, and whether they serve while they are cut off.
-    home: Vec<Node>,
-    serves_cut_off: bool,
+    /// Where the brokers are. A moving broker depends on its source and its target.
+    placements: Vec<Placement>,
     pub faults: Vec<Span<'a>>,
+}
+
+impl Placement {
+    fn needs_only_home(&self, node: Node) -> bool {
+        self.serves_cut_off && self.home.contains(&node)
+    }
+
+    /// Without the machines that are not in the cluster.
+    fn among(&self, members: &[Node]) -> Self {
+        let home = members.iter().copied().filter(|node| self.home.contains(node)).collect();
+        Self { home, serves_cut_off: self.serves_cut_off }
+    }
 }
 
 impl Period<'_> {
@@ -71,26 +82,30 @@ impl Period<'_> {
     /// Whether the node is well, and so are a majority of the cluster and one of the home. A home that serves while it is
     /// cut off counts as well then.
     pub fn must_serve(&self, node: Node) -> bool {
+        self.placements.iter().all(|placement| self.must_serve_with(placement, node))
+    }
+
+    fn must_serve_with(&self, placement: &Placement, node: Node) -> bool {
         let cuts_off_home =
-            |it: &Span<'_>| it.effect == Effect::CutOff && self.home.iter().all(|node| it.nodes.contains(node));
-        if self.needs_only_home(node) && self.faults.iter().all(cuts_off_home) {
+            |it: &Span<'_>| it.effect == Effect::CutOff && placement.home.iter().all(|node| it.nodes.contains(node));
+        if placement.needs_only_home(node) && self.faults.iter().all(cuts_off_home) {
             return true;
         }
         let affected = self.affected(|effect| effect != Effect::None);
         let bears =
             |nodes: &[Node]| nodes.iter().filter(|node| affected.contains(node)).count() <= bearable(nodes.len());
-        self.members.contains(&node) && !affected.contains(&node) && bears(self.members) && bears(&self.home)
-    }
-
-    fn needs_only_home(&self, node: Node) -> bool {
-        self.serves_cut_off && self.home.contains(&node)
+        self.members.contains(&node) && !affected.contains(&node) && bears(self.members) && bears(&placement.home)
     }
 
     /// Whether the node runs, and is certain to reach no majority.
     pub fn must_refuse(&self, node: Node) -> bool {
+        self.placements.iter().all(|placement| self.must_refuse_with(placement, node))
+    }
+
+    fn must_refuse_with(&self, placement: &Placement, node: Node) -> bool {
         let (down, cut_off) = (self.affected(|it| it == Effect::Down), self.affected(|it| it == Effect::CutOff));
         let on_its_side = |other: &&Node| !down.contains(other) && cut_off.contains(other) == cut_off.contains(&node);
-        let needed = if self.needs_only_home(node) { &self.home } else { self.members };
+        let needed = if placement.needs_only_home(node) { &placement.home } else { self.members };
         needed.contains(&node)
             && !down.contains(&node)
             && needed.iter().filter(on_its_side).count() <= bearable(needed.len())
@@ -107,21 +122,27 @@ impl<'a> Faults<'a> {
     pub fn of(entries: &'a [Entry]) -> Self {
         let spans = spans(entries);
         let end = entries.last().map_or(0, |entry| entry.at);
-        let (machines, serves_cut_off) = match entries.first().map(|entry| &entry.event) {
-            Some(Event::Begin(setup)) => (&setup.home[..], setup.serves_cut_off),
-            _ => (&[][..], false),
-        };
+        let mut placed = vec![Placement::default()];
         let mut periods: Vec<Period<'a>> = Vec::new();
         for (position, &Entry { at, ref event }) in entries.iter().enumerate() {
+            let earlier_members = periods.last().map_or(&[][..], |last| last.members);
             let members = match event {
+                Event::Begin(setup) => {
+                    placed = vec![Placement { home: setup.home.clone(), serves_cut_off: setup.serves_cut_off }];
+                    continue;
+                }
+                Event::Placed { placements } => {
+                    placed.clone_from(placements);
+                    earlier_members
+                }
                 Event::Members { nodes } => nodes.as_slice(),
-                Event::Fault { .. } | Event::Healed { .. } => periods.last().map_or(&[][..], |last| last.members),
+                Event::Fault { .. } | Event::Healed { .. } => earlier_members,
                 _ => continue,
             };
             periods.last_mut().into_iter().for_each(|last| last.until = at);
             let faults = spans.iter().filter(|span| span.position <= position && at < span.until).cloned().collect();
-            let home = members.iter().copied().filter(|node| machines.contains(node)).collect();
-            periods.push(Period { position, from: at, until: end, members, home, serves_cut_off, faults });
+            let placements = placed.iter().map(|placement| placement.among(members)).collect();
+            periods.push(Period { position, from: at, until: end, members, placements, faults });
         }
         Self { spans, periods }
     }

@@ -119,12 +119,22 @@ impl Cluster {
         self.start(node)
     }
 
+    /// Whether the nodes still run the last release.
+    pub fn awaits_upgrade(&self) -> bool {
+        *self.release.borrow() != self.equipment.program
+    }
+
     /// Makes a backup through a node.
     pub async fn back_up(&self, node: Node, file: &Path) -> Result<()> {
-        let mut command = self.command(node, &["cluster", "backup"]);
-        command.arg(file).env("ROOKERY_API_TOKEN", &*self.api_token.borrow());
+        self.administer(node, "make a backup", &["cluster", "backup", &file.to_string_lossy()]).await
+    }
+
+    /// Runs a command of the program against a node's API.
+    pub async fn administer(&self, node: Node, step: &str, arguments: &[&str]) -> Result<()> {
+        let mut command = self.command(node, arguments);
+        command.env("ROOKERY_API_TOKEN", &*self.api_token.borrow());
         command.env("ROOKERY_ENDPOINT", format!("http://{}:7947", self.network.address(node)));
-        self.finish("make a backup", command).await.map(drop)
+        self.finish(step, command).await.map(drop)
     }
 
     /// Founds a second cluster from a backup, on the spare machine. It replaces the one that was there.
@@ -132,7 +142,8 @@ impl Cluster {
         if self.machines.borrow().contains_key(&SPARE) {
             self.end(&[SPARE], Some(Signal::KILL)).await?;
         }
-        let (file, has_home) = (file.to_string_lossy(), !self.equipment.home.is_empty());
+        let file = file.to_string_lossy();
+        let has_home = !self.equipment.home.is_empty() || self.equipment.moves_brokers;
         let arguments = ["restore", &file].into_iter().chain(has_home.then_some("--without-homes"));
         let token = self.found(SPARE, "restore a backup", &Vec::from_iter(arguments)).await?;
         self.ready_host(SPARE, &token).await

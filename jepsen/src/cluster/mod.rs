@@ -51,6 +51,8 @@ pub struct Equipment {
     pub regions: u32,
     /// The machines in the brokers' home.
     pub home: Vec<Node>,
+    /// Whether brokers get other homes during the run.
+    pub moves_brokers: bool,
     pub shards: u32,
     /// Whether each machine gets a disk, and a wall clock, of its own.
     pub disks: bool,

@@ -65,6 +65,8 @@ pub enum Procedure {
     RollingDrain,
     RollingRestart,
     Upgrade,
+    /// Brokers move to other homes, and back.
+    Move,
     /// This hits right after a new session's first SUBACK, and again after the first PUBACK of a message for it.
     AtFirstAcks(Lasting),
 }
@@ -95,7 +97,7 @@ const fn overload(name: &'static str, load: Load) -> Fault {
     Fault { name, action: Action::Overload(load) }
 }
 
-pub const FAULTS: [Fault; 51] = [
+pub const FAULTS: [Fault; 52] = [
     lasting("kill-one", Lasting::Kill(Share::One)),
     lasting("kill-minority", Lasting::Kill(Share::Minority)),
     lasting("kill-all", Lasting::Kill(Share::All)),
@@ -133,6 +135,7 @@ pub const FAULTS: [Fault; 51] = [
     procedure("members-die", Procedure::Die),
     procedure("drain-one", Procedure::Drain),
     procedure("drain-rolling", Procedure::RollingDrain),
+    procedure("move", Procedure::Move),
     procedure("upgrade", Procedure::Upgrade),
     lasting("server-down", Lasting::Server(Mode::Down)),
     lasting("server-slow", Lasting::Server(Mode::Slow)),
@@ -179,7 +182,7 @@ impl Fault {
             Action::Lasting(Kill(Share::Minority) | Pause(Share::Minority) | Power(Share::Minority)) => 3,
             Action::Lasting(Lasting::Partition(Partition::Ring)) => 3,
             Action::Procedure(Procedure::FlipBit | Procedure::OldCopy | Procedure::Replace) => 3,
-            Action::Procedure(Procedure::Drain | Procedure::RollingDrain) => 3,
+            Action::Procedure(Procedure::Drain | Procedure::RollingDrain | Procedure::Move) => 3,
             Action::Lasting(Lasting::Partition(_) | Lasting::Network(_)) => 2,
             _ => 1,
         }
@@ -190,7 +193,7 @@ impl Fault {
         use Lasting::{Clock, Network, Partition, Server};
         match (self.action, second.action) {
             (_, Action::Procedure(_) | Action::Overload(_)) => false,
-            (Action::Procedure(Procedure::Drain) | Action::Overload(_), _) => true,
+            (Action::Procedure(Procedure::Drain | Procedure::Move) | Action::Overload(_), _) => true,
             (Action::Procedure(_), Action::Lasting(second)) => matches!(second, Server(_)),
             (Action::Lasting(first), Action::Lasting(second)) => !matches!(
                 (first, second),

@@ -2,6 +2,7 @@
 
 mod kinds;
 mod lasting;
+mod moves;
 mod overload;
 mod partitions;
 mod plan;
@@ -25,7 +26,7 @@ use crate::monitor::{Monitor, shard_voters};
 use crate::options::Plan;
 use crate::recorder::{Recorder, now};
 use crate::servers::Servers;
-use crate::workloads::Newcomers;
+use crate::workloads::{Newcomers, Stage};
 
 /// The time of load before the first fault.
 const WARM_UP: Duration = Duration::from_secs(2);
@@ -42,6 +43,7 @@ pub struct Nemesis<'a> {
     servers: &'a Servers,
     monitor: &'a Monitor,
     newcomers: &'a Newcomers,
+    stage: &'a Stage,
     history: &'a Recorder,
     plan: &'a Plan,
     dice: Dice,
@@ -57,7 +59,7 @@ impl<'a> Nemesis<'a> {
         servers: &'a Servers,
         monitor: &'a Monitor,
         newcomers: &'a Newcomers,
-        history: &'a Recorder,
+        stage: &'a Stage,
         plan: &'a Plan,
     ) -> Self {
         let dice = Dice::new(plan.seed, "nemesis");
@@ -66,7 +68,8 @@ impl<'a> Nemesis<'a> {
             servers,
             monitor,
             newcomers,
-            history,
+            stage,
+            history: &stage.env.history,
             plan,
             dice,
             peak: Notify::new(),

@@ -42,6 +42,9 @@ impl Nemesis<'_> {
                 self.restart_each(kind, procedure).await
             }
             Procedure::Drain => self.drain(kind, hold).await,
+            // The last release cannot move brokers, so the fault waits for its next turn.
+            Procedure::Move if self.cluster.awaits_upgrade() => Ok(()),
+            Procedure::Move => self.move_brokers(kind, hold).await,
             Procedure::Die => self.die_in_turn(kind).await,
             Procedure::AtFirstAcks(fault) => self.at_first_acks(kind, fault, hold).await,
         }

@@ -38,6 +38,15 @@ const HUBS: [&str; 5] = [
     "--faults kill,stop,pause,partition --regions 1 --sessions 1000",
 ];
 
+/// Moves and restores of brokers, with kills and partitions.
+const MOVES: [&str; 4] = [
+    "--workload all --one-broker --faults move+kill-one,move+kill-all,move+partition-one --nodes 3 --regions 1",
+    "--workload queue,qos2,order,retained,will,shared,named,jobs --one-broker --faults move+kill-one,move+partition-region \
+        --nodes 8 --home serve",
+    "--workload restore,queue --faults kill,partition,move --nodes 5 --regions 3",
+    "--workload restore,queue --faults kill,partition,power --nodes 3 --regions 1 --home stop",
+];
+
 /// Crashes in one region, under a load that leaves the machine time to spare.
 const FAILOVER: &str = "--workload live,queue,qos2,retained,will,subscribe --faults kill-one --failover-ms 500 --regions 1 \
     --start formed --sessions 100 --rate 20 --hold 3 --time 90";
@@ -132,6 +141,10 @@ pub fn hubs(seed: u64) -> impl Iterator<Item = Case> {
     HUBS.into_iter().map(move |run| Case::ok(format!("--workload hubs {run} --nodes 5 --time 60 --seed {seed}")))
 }
 
+pub fn moves(seed: u64) -> impl Iterator<Item = Case> {
+    MOVES.into_iter().map(move |run| Case::ok(format!("{run} --sessions 300 --time 90 --seed {seed}")))
+}
+
 /// The first run may lose no usage at all.
 pub fn usage(seed: u64) -> impl Iterator<Item = Case> {
     let run = move |faults| {
@@ -217,7 +230,7 @@ mod tests {
     fn every_case_is_a_valid_run() {
         let overloads = overload(Load::value_variants(), "").chain(mixed_overload());
         let fixed = quick().chain(mutants()).chain(hubs(1)).chain(usage(1)).chain(failover(1)).chain(overloads);
-        for case in fixed.chain(known(known_violations())).chain(sweep(1).take(500)) {
+        for case in fixed.chain(moves(1)).chain(known(known_violations())).chain(sweep(1).take(500)) {
             let options =
                 RunOptions::try_parse_from(["run"].into_iter().chain(case.arguments.split_whitespace())).unwrap();
             options

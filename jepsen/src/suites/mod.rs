@@ -91,6 +91,7 @@ pub fn nightly(batch: &Batch) -> Result<Outcome> {
     let cases = cases::known(known_violations())
         .chain(cases::mutants())
         .chain(cases::hubs(seed))
+        .chain(cases::moves(seed))
         .chain(cases::usage(seed))
         .chain(cases::failover(seed))
         .chain(cases::mixed_overload())

@@ -137,7 +137,7 @@ pub async fn revoke(stage: &mut Stage) -> Result<()> {
 }
 
 /// Revokes the credential of a client that is publishing. The client then goes on for a moment, and tries every node.
-async fn revoke_one(env: &Env, broker: &str, client: &mut Client) {
+pub async fn revoke_one(env: &Env, broker: &str, client: &mut Client) {
     connect(env, client, None).await;
     let (id, is_over) = (client.id.clone(), Cell::new(false));
     // A revocation names one credential, or all of a client.

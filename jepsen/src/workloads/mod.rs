@@ -10,6 +10,7 @@ mod messages;
 mod newcomers;
 mod owners;
 mod probes;
+mod restore;
 mod retained;
 mod servers;
 mod stage;
@@ -77,20 +78,21 @@ pub enum Workload {
     Ingest,
     /// makes backups, and restores them afterwards
     Backup,
+    /// backs up one broker, deletes it, and restores it into the running cluster
+    Restore,
     /// publishes at all nodes, and reads the daily totals
     Usage,
-    /// all that the faults and the cluster allow, except `hubs`, `postgres`, `quiet` and `usage`
+    /// all that the faults and the cluster allow, except `hubs`, `postgres`, `quiet`, `restore` and `usage`
     All,
 }
 
 impl Workload {
     /// Those that [`Workload::All`] stands for. `hubs` would bring a second fleet, and `quiet` comes with overload.
-    /// `usage` would add over a minute to each run, and `postgres` needs PostgreSQL.
+    /// `usage` and `restore` can add a minute to a run, and `postgres` needs PostgreSQL.
     pub fn each() -> impl Iterator<Item = Self> {
-        Self::value_variants()
-            .iter()
-            .copied()
-            .filter(|workload| !matches!(workload, Self::All | Self::Hubs | Self::Postgres | Self::Quiet | Self::Usage))
+        Self::value_variants().iter().copied().filter(|workload| {
+            !matches!(workload, Self::All | Self::Hubs | Self::Postgres | Self::Quiet | Self::Restore | Self::Usage)
+        })
     }
 
     pub fn name(self) -> String {
@@ -119,6 +121,7 @@ impl Workload {
             Self::Postgres => Promise::Postgres,
             Self::Ingest => Promise::Ingest,
             Self::Backup => Promise::Backup,
+            Self::Restore => Promise::Restore,
             Self::Usage => Promise::Usage,
             Self::Minority | Self::All => return None,
         })
@@ -157,6 +160,7 @@ impl Workload {
             Self::Postgres => servers::postgres(stage).await,
             Self::Ingest => servers::ingest(stage).await,
             Self::Backup => backup::backup(stage).await,
+            Self::Restore => restore::restore(stage).await,
             Self::Usage => usage::usage(stage).await,
             Self::All => Ok(()),
         }

@@ -221,8 +221,8 @@ impl Stage {
         let mut request = CreateBrokerRequest { namespace, name: name.to_owned(), limits, ..Default::default() };
         if let Some(home) = env.home {
             request.home = HOME.to_owned();
-            request.survive = if home == Home::Survive { "region" } else { "zone" }.to_owned();
-            request.cut_off = if home == Home::Serve { "serve" } else { "stop" }.to_owned();
+            request.survive = home.survive().to_owned();
+            request.cut_off = home.cut_off().to_owned();
         }
         change(&mut request);
         let create = async |host: &Host, request_id| {
@@ -231,6 +231,11 @@ impl Stage {
         env.administer("create a broker", create).await?;
         self.brokers.push(name.to_owned());
         Ok(Broker { env: env.clone(), name: name.to_owned(), api_name: name.to_owned() })
+    }
+
+    /// The brokers that exist during the whole run.
+    pub fn movable_brokers(&self) -> impl Iterator<Item = &str> {
+        self.brokers.iter().map(String::as_str).filter(|name| *name != super::restore::BROKER)
     }
 
     /// Deletes the brokers and the namespace.

@@ -39,6 +39,10 @@ pub enum Event {
     Members {
         nodes: Vec<Node>,
     },
+    /// From now on, each broker has one of these placements, or moves between them.
+    Placed {
+        placements: Vec<Placement>,
+    },
     /// The nemesis begins to inject a fault.
     Fault {
         fault: u64,
@@ -210,6 +214,11 @@ pub enum Event {
         messages: Vec<Message>,
         values: Vec<(String, Message)>,
     },
+    /// A broker was deleted and restored from the backup of `call`. Its clients then got these retained and queued messages.
+    BrokerRestored {
+        call: u64,
+        messages: Vec<Message>,
+    },
 
     /// From `began` until now, a client tried to connect, subscribe, publish and get its own message.
     Probe {
@@ -307,6 +316,15 @@ pub struct Setup {
     /// The longest that a client of another node may wait after one node was killed, if the run demands that.
     #[serde(default)]
     pub failover_ms: Option<u64>,
+}
+
+/// Which nodes serve a broker.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Placement {
+    /// The machines in its home. Empty if all nodes serve it.
+    pub home: Vec<Node>,
+    /// Whether that home goes on serving while it is cut off.
+    pub serves_cut_off: bool,
 }
 
 /// What a fault does to its nodes.

@@ -12,6 +12,7 @@ mod jobs;
 mod nodes;
 mod order;
 mod overload;
+mod restore;
 mod retained;
 mod servers;
 mod shared;
@@ -63,6 +64,7 @@ pub enum Promise {
     Postgres,
     Ingest,
     Backup,
+    Restore,
     Usage,
     Availability,
     Failover,
@@ -72,7 +74,7 @@ pub enum Promise {
 
 type Checker = fn(&Facts<'_>, &mut Finding);
 
-const PROMISES: [(Promise, &str, Checker); 28] = [
+const PROMISES: [(Promise, &str, Checker); 29] = [
     (Promise::P1, "changes by administrators last", admin::changes_last),
     (Promise::P2, "what is revoked is revoked everywhere", admin::revocations),
     (Promise::P3, "one connection for each client ID", takeover::check),
@@ -96,6 +98,7 @@ const PROMISES: [(Promise, &str, Checker); 28] = [
     (Promise::Postgres, "the table has each acknowledged message once", servers::postgres),
     (Promise::Ingest, "an accepted record is stored once", servers::ingest),
     (Promise::Backup, "a restored cluster has what the old one had", backup::check),
+    (Promise::Restore, "a restored broker has what it had at its backup", restore::check),
     (Promise::Usage, "daily totals count each message once", usage::check),
     (Promise::Availability, "with a majority up, every node serves every client ID", availability::majority),
     (Promise::Failover, "after a crash, clients of the other nodes wait only briefly", failover::check),

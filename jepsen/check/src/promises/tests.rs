@@ -1,7 +1,7 @@
 //! For each checker, histories that keep its promise, and the smallest changes that break it.
 
 use crate::Promise::{self, *};
-use crate::history::{Effect, Event, Reply, Request, Setup};
+use crate::history::{Effect, Event, Placement, Reply, Request, Setup};
 use crate::testing::Script;
 use crate::{Known, Outcome, Verdict};
 
@@ -487,6 +487,37 @@ fn a_backup_has_what_came_before_it() {
     };
     assert_eq!(after!(s, Backup, s.add(restored(&both, 2))), NOTHING);
     assert_eq!(after!(s, Backup, s.add(restored(&[], 1))), ["retained-missing", "queued-missing", "stale"]);
+}
+
+#[test]
+fn a_restored_broker_has_what_it_had_at_its_backup() {
+    let mut s = Script::new();
+    let conn = s.connect("p", 1);
+    let retained = s.publish(conn, "restore/1", 1, true);
+    let queued = s.publish(conn, "restore/queued", 1, false);
+    let call = s.call(1, Request::Backup, Reply::Done);
+    let late = s.publish(conn, "restore/1", 1, true);
+    let restored = |call, messages: &[u64]| Event::BrokerRestored { call, messages: messages.to_vec() };
+    let all = ["retained-missing", "queued-missing", "not-backed-up"];
+    assert_eq!(after!(s, Restore, s.add(restored(call, &[late]))), all);
+
+    s.add(restored(call, &[retained, queued]));
+    let call = s.call(1, Request::Backup, Reply::Done);
+    assert_eq!(after!(s, Restore, s.add(restored(call, &[retained]))), NOTHING);
+    assert_eq!(after!(s, Restore, s.add(restored(call, &[]))), ["retained-missing"]);
+}
+
+#[test]
+fn a_moving_broker_is_available_while_its_source_and_its_target_have_majorities() {
+    let mut s = Script::new();
+    let target = Placement { home: vec![1, 2, 3], serves_cut_off: false };
+    s.add(Event::Placed { placements: vec![Placement::default(), target] });
+    s.fault("move", &[], Effect::None);
+    assert_eq!(after!(s, Availability, s.probe(5, 20, false)), ["refused"]);
+    s.fault("kill-minority", &[1, 2], Effect::Down);
+    assert_eq!(after!(s, Availability, s.probe(5, 20, false)), NOTHING);
+    s.add(Event::Placed { placements: vec![Placement::default()] });
+    assert_eq!(after!(s, Availability, s.probe(5, 20, false)), ["refused-after-two-failures"]);
 }
 
 /// A run for `promise` in which five messages reach a session.
