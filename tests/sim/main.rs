@@ -3,6 +3,7 @@
 mod client;
 mod judge;
 mod machine;
+mod moves;
 mod nemesis;
 mod net;
 mod operator;
@@ -85,7 +86,7 @@ fn random_runs() {
     );
     if seeds >= SEEDS && step == 1 {
         let promises = "P1 P2 P3 P4 P5 P6 P7 P8 P9 P10 P14 Shared Availability Health";
-        let events = ["snapshots installed", "fault members-grow"];
+        let events = ["snapshots installed", "fault members-grow", "fault move"];
         for what in promises.split(' ').map(|promise| format!("checked {promise}")).chain(events.map(str::to_owned)) {
             assert!(counts.contains_key(what.as_str()), "no run has counted `{what}`");
         }

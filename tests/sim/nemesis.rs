@@ -2,6 +2,7 @@
 
 mod faults;
 mod members;
+mod moves;
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -13,6 +14,7 @@ use rookery_check::bearable;
 use rookery_check::history::{Effect, Event, Node};
 
 pub use self::faults::FAULTS;
+pub use self::moves::keep_moving;
 use crate::world::World;
 
 pub struct Nemesis {

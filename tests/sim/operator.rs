@@ -34,7 +34,7 @@ use crate::machine::clock::MachineClock;
 use crate::machine::host::SimulatedHost;
 use crate::net::address;
 use crate::time::ms;
-use crate::world::{Home, World};
+use crate::world::World;
 
 pub const NAMESPACE: &str = "sim";
 pub const BROKER: &str = "broker";
@@ -70,21 +70,22 @@ impl World {
                 .ok_or(format!("node {node} is not ready"))?;
             self.set_member(node, true);
         }
+        let request = CreateNamespaceRequest { name: NAMESPACE.into(), ..Default::default() };
+        let created = self.call(1, request, async |api, request| NamespacesClient::new(api).create(request).await);
+        created.await.map_err(|status| status.to_string())?;
         self.create_broker(limits, clients).await.map_err(|status| status.to_string())?;
         self.wait(SETTLES, || self.unsettled().is_none()).await;
         self.unsettled().map_or(Ok(()), Err)
     }
 
-    async fn create_broker(&self, limits: &[(&str, &str)], client_ids: Vec<String>) -> Result<(), Status> {
-        let request = CreateNamespaceRequest { name: NAMESPACE.into(), ..Default::default() };
-        self.call(1, request, async |api, request| NamespacesClient::new(api).create(request).await).await?;
+    pub async fn create_broker(&self, limits: &[(&str, &str)], client_ids: Vec<String>) -> Result<(), Status> {
         let limits = limits.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         let mut request =
             CreateBrokerRequest { namespace: NAMESPACE.into(), name: BROKER.into(), limits, ..Default::default() };
         if let Some(home) = self.shape.home {
             request.home = self.shape.region(1);
-            request.survive = if home == Home::SurvivesRegion { "region" } else { "zone" }.into();
-            request.cut_off = if home == Home::ServesCutOff { "serve" } else { "stop" }.into();
+            request.survive = home.survive().into();
+            request.cut_off = home.cut_off().into();
         }
         self.call(1, request, async |api, request| BrokersClient::new(api).create(request).await).await?;
         self.issue(1, client_ids).await

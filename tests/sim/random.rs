@@ -5,11 +5,12 @@ use rookery_check::RECOVERY;
 
 use crate::judge::Summary;
 use crate::machine::host::Sizes;
-use crate::nemesis::{FAULTS, Nemesis};
-use crate::operator::SETTLES;
+use crate::moves::Target;
+use crate::nemesis::{FAULTS, Nemesis, keep_moving};
+use crate::operator::{BROKER, NAMESPACE};
 use crate::rng::Rng;
 use crate::time::ms;
-use crate::workloads::{PROBES, Stage, WORKLOADS, Workload};
+use crate::workloads::{Stage, WORKLOADS, Workload};
 use crate::world::{Home, Shape, World};
 
 /// What a seed has chosen.
@@ -23,6 +24,8 @@ pub struct Plan {
     /// Part of the plan, so that the first seeds add a node however the product behaves.
     pub grows_first: bool,
     pub millis: u64,
+    /// Where the broker moves during the faults. Empty if it stays.
+    pub moves: Vec<Target>,
 }
 
 impl Plan {
@@ -56,8 +59,32 @@ impl Plan {
             changes_members,
             millis: dice.range(8000, 16_000),
             grows_first: dice.percent(70),
+            moves: Vec::new(),
         };
-        if seed % 4 == 1 { plan.with_home(&mut dice) } else { plan }
+        match seed % 8 {
+            1 | 5 => plan.with_home(&mut dice),
+            6 => plan.with_moves(&mut dice),
+            _ => plan,
+        }
+    }
+
+    /// Lets the broker move: to a home of all nodes, between the cluster's shards, or also between two homes.
+    fn with_moves(mut self, dice: &mut Rng) -> Self {
+        self.shape.nodes = self.shape.nodes.max(3);
+        self.shape.shards = self.shape.shards.max(2);
+        self.workloads.extend(["queue", dice.pick(&["shared", "named"]), dice.pick(&["will", "retained"])]);
+        self.moves = vec![None];
+        if self.shape.distance.is_zero() {
+            self.moves.push(Some((dice.pick(&[Home::StopsCutOff, Home::ServesCutOff]), 1)));
+            return self;
+        }
+        self.moves.extend([1, 2].map(|node| Some((Home::SurvivesRegion, node))));
+        if !self.changes_members && dice.percent(40) {
+            self.shape.nodes = 8;
+            self.moves.extend([Some((Home::ServesCutOff, 1)), Some((Home::StopsCutOff, 2))]);
+            self.faults.push("partition-region");
+        }
+        self
     }
 
     /// Gives the broker a home: the whole cluster, or one region of three.
@@ -83,8 +110,7 @@ impl Plan {
     }
 
     fn steps(&self, world: &World) -> Result<(), String> {
-        let chosen = WORKLOADS.iter().filter(|workload| self.workloads.contains(&workload.name));
-        let workloads: Vec<&Workload> = chosen.chain([&PROBES]).collect();
+        let workloads = Workload::named(&self.workloads);
         let clients = workloads.iter().flat_map(|workload| workload.clients()).collect();
         let limits = [("client_events", if self.workloads.contains(&"events") { "on" } else { "off" })];
         world.run_task(async move |world| world.form(&limits, clients).await).ok_or("the cluster does not form")??;
@@ -93,8 +119,16 @@ impl Plan {
         workloads.iter().for_each(|workload| workload.start(&stage));
         world.run(ms(1500));
         let Self { faults_at_once, changes_members, millis, .. } = *self;
-        let nemesis = |world| {
-            Nemesis::run(world, self.faults.clone(), faults_at_once, (changes_members, self.grows_first), ms(millis))
+        let nemesis = |world: World| {
+            let moves = keep_moving(world.clone(), self.moves.clone(), ms(millis));
+            let faults = Nemesis::run(
+                world,
+                self.faults.clone(),
+                faults_at_once,
+                (changes_members, self.grows_first),
+                ms(millis),
+            );
+            futures_util::future::join(faults, moves)
         };
         world.run_task(nemesis).ok_or("the faults do not end")?;
 
@@ -103,16 +137,11 @@ impl Plan {
         if let Some(node) = unready(world) {
             return Err(format!("node {node} is not ready after the faults: {:?}", world.readiness(node)));
         }
-        let successes = |world: &World| world.history.borrow().iter().filter(|entry| entry.event.is_success()).count();
-        let before = successes(world);
-        world.run_while(SETTLES, |world| successes(world) < before + 10);
-        stage.is_loading.set(false);
-        world.run_while(SETTLES, |_| stage.busy.get() > 0).then_some(()).ok_or("some clients are never served")?;
-        world.settle()?;
-        world.run(ms(500));
-        for _ in (0..15).take_while(|_| world.outstanding() > 0) {
-            world.run(ms(1000));
+        stage.finish()?;
+        if self.moves.is_empty() {
+            return Ok(());
         }
-        Ok(())
+        let broker = world.newest_view().and_then(|view| Some(view.find_broker(NAMESPACE, BROKER)?.id));
+        world.await_cleanup(broker.ok_or("the broker is gone")?)
     }
 }

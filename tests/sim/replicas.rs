@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
@@ -18,6 +18,8 @@ use crate::rng::hash;
 /// Whole states are compared at each index that is a multiple of this, and at each snapshot.
 const COMPARE_EVERY: u64 = 8;
 
+type Watched = Mutex<Box<dyn Replicated>>;
+
 /// Clones share what they know.
 #[derive(Clone, Default)]
 pub struct Replicas(Arc<Mutex<Seen>>);
@@ -29,6 +31,7 @@ pub struct Seen {
     /// The same for the state after an entry.
     states: BTreeMap<(GroupId, u64), (u64, Node)>,
     snapshots: BTreeSet<(Node, GroupId, u64)>,
+    machines: BTreeMap<(Node, GroupId), Weak<Watched>>,
     logs: BTreeMap<(Node, GroupId), Written>,
     pub broken: Vec<String>,
     /// Snapshots that a replica got from another one.
@@ -65,8 +68,16 @@ impl Replicas {
         let (group, seen) = (config.group, self.clone());
         let log = Arc::new(Log { seen: seen.clone(), of: (node, group), inner: config.log });
         let (applied, open, restored) = (None, BTreeMap::new(), false);
-        let machine = Box::new(Machine { seen, node, group, inner: config.machine, applied, open, restored });
+        let inner = Arc::new(Mutex::new(config.machine));
+        self.lock().machines.insert((node, group), Arc::downgrade(&inner));
+        let machine = Box::new(Machine { seen, node, group, inner, applied, open, restored });
         GroupConfig { log, machine, ..config }
+    }
+
+    /// The state of a running replica.
+    pub fn snapshot(&self, node: Node, group: GroupId) -> Option<Bytes> {
+        let machine = self.lock().machines.get(&(node, group))?.upgrade()?;
+        Some(machine.lock().snapshot())
     }
 
     /// Compares a log that was just opened with what it has reported as durable. From now on, the node relies on all
@@ -104,7 +115,7 @@ struct Machine {
     seen: Replicas,
     node: Node,
     group: GroupId,
-    inner: Box<dyn Replicated>,
+    inner: Arc<Watched>,
     applied: Option<u64>,
     /// The hashes of the entries after `applied`.
     open: BTreeMap<u64, u64>,
@@ -123,14 +134,14 @@ impl Machine {
 
 impl Replicated for Machine {
     fn apply(&mut self, index: LogIndex, command: &[u8]) -> Result<Bytes, UnknownCommand> {
-        let outcome = self.inner.apply(index, command)?;
+        let outcome = self.inner.lock().apply(index, command)?;
         let entry = self.open.entry(index.0).or_default();
         *entry = hash(hash(*entry, command), &outcome);
         Ok(outcome)
     }
 
     fn applied(&mut self, LogIndex(index): LogIndex) {
-        self.inner.applied(LogIndex(index));
+        self.inner.lock().applied(LogIndex(index));
         let (node, group, restored) = (self.node, self.group, std::mem::take(&mut self.restored));
         let first_new = self.applied.replace(index).map_or(0, |before| before + 1);
         let mut seen = self.seen.lock();
@@ -146,12 +157,12 @@ impl Replicated for Machine {
         }
         drop(seen);
         if restored || index.is_multiple_of(COMPARE_EVERY) {
-            self.compare_state(index, &self.inner.snapshot());
+            self.compare_state(index, &self.inner.lock().snapshot());
         }
     }
 
     fn snapshot(&self) -> Bytes {
-        let state = self.inner.snapshot();
+        let state = self.inner.lock().snapshot();
         if let Some(index) = self.applied {
             self.seen.lock().snapshots.insert((self.node, self.group, index));
             self.compare_state(index, &state);
@@ -161,7 +172,7 @@ impl Replicated for Machine {
 
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), UnknownCommand> {
         self.restored = true;
-        self.inner.restore(snapshot)
+        self.inner.lock().restore(snapshot)
     }
 }
 

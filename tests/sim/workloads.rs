@@ -14,6 +14,7 @@ use rookery_broker::mqtt::codec::{QoS, Version};
 use rookery_check::history::{Conn, Message, Node};
 
 use crate::client::{Connection, Terms};
+use crate::operator::SETTLES;
 use crate::time::ms;
 use crate::world::World;
 
@@ -39,10 +40,18 @@ pub const WORKLOADS: [Workload; 9] = [
     Workload { name: "revoke", clients: &[("revoke", 6)], start: admin::revoke },
 ];
 
+/// Only runs with moves have a named queue.
+const NAMED: Workload = Workload { name: "named", clients: &[("named", 3)], start: messages::named };
+
 /// Every run has these clients, which try to be served.
-pub const PROBES: Workload = Workload { name: "probe", clients: &[("probe", 2)], start: connections::probes };
+const PROBES: Workload = Workload { name: "probe", clients: &[("probe", 2)], start: connections::probes };
 
 impl Workload {
+    /// The workloads with these names, and the probes.
+    pub fn named(names: &[&str]) -> Vec<Self> {
+        WORKLOADS.into_iter().chain([NAMED]).filter(|it| names.contains(&it.name)).chain([PROBES]).collect()
+    }
+
     pub fn clients(&self) -> Vec<String> {
         self.clients
             .iter()
@@ -76,6 +85,22 @@ impl Deref for Stage {
 impl Stage {
     pub fn new(world: &World) -> Self {
         Self { world: world.clone(), is_loading: Rc::new(Cell::new(true)), busy: Rc::default() }
+    }
+
+    /// After the faults: ends the load, and waits for the last messages.
+    pub fn finish(&self) -> Result<(), String> {
+        let world = &self.world;
+        let successes = |world: &World| world.history.borrow().iter().filter(|entry| entry.event.is_success()).count();
+        let before = successes(world);
+        world.run_while(SETTLES, |world| successes(world) < before + 10);
+        self.is_loading.set(false);
+        world.run_while(SETTLES, |_| self.busy.get() > 0).then_some(()).ok_or("some clients are never served")?;
+        world.settle()?;
+        world.run(ms(500));
+        for _ in (0..15).take_while(|_| world.outstanding() > 0) {
+            world.run(ms(1000));
+        }
+        Ok(())
     }
 
     fn loads(&self) -> bool {

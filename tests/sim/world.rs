@@ -25,7 +25,7 @@ use crate::trace;
 const LOOK_EVERY: Duration = ms(5);
 
 /// No run sets up more.
-const MOST_MACHINES: Node = 64;
+pub const MOST_MACHINES: Node = 64;
 
 /// A panic that has not been recorded yet. tokio would catch it, and the node would go on without the task.
 static PANIC: Mutex<Option<String>> = Mutex::new(None);
@@ -50,6 +50,18 @@ pub enum Home {
     StopsCutOff,
     ServesCutOff,
     SurvivesRegion,
+}
+
+impl Home {
+    /// Its value of `--survive`.
+    pub fn survive(self) -> &'static str {
+        if self == Self::SurvivesRegion { "region" } else { "zone" }
+    }
+
+    /// Its value of `--cut-off`.
+    pub fn cut_off(self) -> &'static str {
+        if self == Self::ServesCutOff { "serve" } else { "stop" }
+    }
 }
 
 impl Shape {

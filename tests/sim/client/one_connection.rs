@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use rookery_base::clock::Clock;
+use rookery_base::ids::CellId;
 use rookery_broker::Services;
 use rookery_check::history::{Conn, Node};
 
@@ -11,12 +12,16 @@ use crate::operator::{BROKER, NAMESPACE};
 use crate::world::World;
 
 impl World {
-    /// The incarnation of a node that a new connection gets. `None` if the node may pass it on to the broker's home.
+    /// The incarnation of a node that a new connection gets. `None` if the node may pass it on to another cell.
     pub(super) fn serving_at(&self, node: Node) -> Option<Arc<dyn Services>> {
         let machine = self.machine(node);
-        let broker = machine.administration()?.metadata.view().find_broker(NAMESPACE, BROKER)?.id;
+        let view = machine.administration()?.metadata.view();
+        let broker = view.find_broker(NAMESPACE, BROKER)?.id;
+        if view.is_paused(broker) {
+            return None;
+        }
         let services = machine.workers().into_iter().map(|it| it.services).rfind(|it| it.view().is_in_cell(broker))?;
-        (!self.shape.is_at_home(node) || services.view().has_lease(machine.clock.now())).then_some(services)
+        (view.cell_of(broker) == CellId::CLUSTER || services.view().has_lease(machine.clock.now())).then_some(services)
     }
 
     /// Whether the connection is admitted and open, and its node holds its lease.

@@ -1,6 +1,7 @@
 //! Fixed schedules, each named by the rule that it is about. Nothing goes wrong in them but what they do. All checkers
 //! judge them too.
 
+mod broker_moves;
 mod bystanders;
 mod crashes;
 mod dead_nodes;

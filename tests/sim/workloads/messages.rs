@@ -1,9 +1,12 @@
-//! Workloads for the delivery of messages: P4 to P8, and shared subscriptions.
+//! Workloads for the delivery of messages: P4 to P8, shared subscriptions and named queues.
 
 use rookery_broker::mqtt::codec::QoS::{AtLeastOnce, AtMostOnce, ExactlyOnce};
+use rookery_proto::admin::CreateQueueRequest;
+use rookery_proto::admin::queues_client::QueuesClient;
 
 use super::Stage;
 use crate::client::Terms;
+use crate::operator::{BROKER, NAMESPACE};
 
 /// Subscribers without sessions.
 pub fn stream(stage: &Stage, clients: Vec<String>) {
@@ -48,6 +51,28 @@ pub fn shared(stage: &Stage, clients: Vec<String>) {
             0 => stage.publisher(client, Terms::CLEAN, |stage, conn| _ = stage.publish(conn, "jobs/a", AtLeastOnce)),
             1 => stage.subscriber(client, Terms::KEEP, "$share/crew/jobs/#", AtLeastOnce, 8000),
             _ => stage.subscriber(client, Terms::CLEAN, "$share/crew/jobs/#", AtLeastOnce, 8000),
+        }
+    }
+}
+
+/// The consumers of a named queue, with and without a session.
+pub fn named(stage: &Stage, clients: Vec<String>) {
+    let request = CreateQueueRequest {
+        namespace: NAMESPACE.into(),
+        broker: BROKER.into(),
+        name: "named".into(),
+        filter: "named/#".into(),
+        ..Default::default()
+    };
+    let created = stage.run_task(async |world| {
+        world.call(1, request, async |api, request| QueuesClient::new(api).create(request).await).await
+    });
+    assert!(matches!(created, Some(Ok(_))), "the queue is not created: {created:?}");
+    for (place, client) in clients.into_iter().enumerate() {
+        match place {
+            0 => stage.publisher(client, Terms::CLEAN, |stage, conn| _ = stage.publish(conn, "named/a", AtLeastOnce)),
+            1 => stage.subscriber(client, Terms::KEEP, "$queue/named", AtLeastOnce, 3000),
+            _ => stage.subscriber(client, Terms::CLEAN, "$queue/named", AtLeastOnce, 3000),
         }
     }
 }

@@ -15,7 +15,7 @@ impl Scene {
 
     /// A client of each of two shards, and the nodes: the leaders of these shards, and the third one. The first leader
     /// also leads the metadata.
-    fn in_two_shards(&self) -> ([&'static str; 2], [Node; 3]) {
+    pub fn in_two_shards(&self) -> ([&'static str; 2], [Node; 3]) {
         let shards = [GroupId(1), GroupId(2)];
         self.must("two nodes lead them", 10_000, || self.leader(shards[0]) != self.leader(shards[1]));
         let [near, far] = shards.map(|shard| self.leader(shard).expect("a leader"));
@@ -27,7 +27,7 @@ impl Scene {
     }
 
     /// A further client of the same shard.
-    fn beside(&self, client: &str) -> &'static str {
+    pub fn beside(&self, client: &str) -> &'static str {
         CLIENTS.split(' ').find(|it| *it != client && self.shard_of(it) == self.shard_of(client)).expect("a client")
     }
 }
