@@ -145,7 +145,7 @@ impl State {
         self.pauses.get(&broker).copied().unwrap_or_default()
     }
 
-    /// The index of the pause or restore that brought the broker's retained messages into its cell; 0 if they were
+    /// The index of the pause that brought the broker's retained messages into its cell; 0 if they were
     /// always there. A node's copy with an earlier version may contain deleted messages.
     pub fn retained_version(&self, broker: BrokerId) -> LogIndex {
         self.retained_versions.get(&broker).copied().unwrap_or_default()

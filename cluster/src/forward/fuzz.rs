@@ -177,9 +177,8 @@ pub fn copied(store: &Store, digests: &[proto::RetainedDigestsReply], ranges: &[
             Ask::Digests(_) => {
                 let Some(reply) = digests.next() else { return taken };
                 store.meet(&retained::peer_time(reply));
-                let theirs: Option<Vec<_>> = reply.brokers.iter().map(retained::digests_of).collect();
-                let Some(theirs) = theirs else { return taken };
-                comparison.on_digests(&theirs, reply.more, reply.sound, |broker| store.digests_of(broker))
+                let Some(next) = retained::on_digests(store, &mut comparison, reply) else { return taken };
+                next
             }
             Ask::Ranges(broker, _) => {
                 let next = ranges.next().and_then(|it| retained::on_ranges(store, &mut comparison, broker, it.clone()));

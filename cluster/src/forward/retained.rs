@@ -14,7 +14,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, RwLock};
 use rookery_base::blocking::{blocking_io, run_blocking};
 use rookery_base::clock::{Moment, UnixMillis};
-use rookery_base::ids::{BrokerId, Incarnation, IncarnationNumber, NodeId};
+use rookery_base::ids::{BrokerId, Incarnation, IncarnationNumber, LogIndex, NodeId};
 use rookery_base::limits;
 use rookery_net::Purpose;
 use rookery_proto::forward as proto;
@@ -24,7 +24,7 @@ use rookery_storage::retained::{
     Ask, BUCKETS, CLOCK_NOISE, Comparison, Copied, Digests, Estimate, Lag, Members, Next, Pages, Part, Range,
     Replication, Source, Time,
 };
-use tokio::sync::{Notify, oneshot, watch};
+use tokio::sync::{Notify, watch};
 use tonic::{Request, Status};
 
 use super::clocks::PeerClocks;
@@ -35,8 +35,9 @@ use super::wire;
 const BROKERS_AT_ONCE: usize = 256;
 /// Time limit for an answer with records: 1 MiB over a distant link that loses packets.
 const RECORDS_TIMEOUT: Duration = Duration::from_secs(60);
-/// Limits of one answer with records. A step is a topic that is checked, or a part of a range.
-const ANSWER: Pages = Pages { messages: 4096, bytes: limits::RETAINED_CHUNK_BYTES, steps: 16_384 };
+
+/// Sent as the version of a copy that has none.
+const STAGED: u64 = u64::MAX;
 
 /// Pause between comparisons with a peer that does not have all messages on disk yet.
 const COMPARE_SOON: Duration = Duration::from_secs(2);
@@ -288,9 +289,8 @@ async fn copy(inner: &Inner, retained: &Retained, peer: Incarnation) -> Result<(
                         return Err(Status::unavailable("all retained messages are copied again"));
                     }
                 }
-                let theirs: Option<Vec<_>> = reply.brokers.iter().map(digests_of).collect();
-                let theirs = theirs.ok_or_else(|| Status::invalid_argument("the digests are malformed"))?;
-                comparison.on_digests(&theirs, reply.more, reply.sound, |broker| store.digests_of(broker))
+                let next = on_digests(store, &mut comparison, &reply);
+                next.ok_or_else(|| Status::invalid_argument("the digests are malformed"))?
             }
             Ask::Ranges(broker, ranges) => {
                 let ranges = ranges.into_iter().map(|(Range { from, to }, sum)| proto::RetainedRange { from, to, sum });
@@ -298,13 +298,11 @@ async fn copy(inner: &Inner, retained: &Retained, peer: Incarnation) -> Result<(
                 let request = proto::RetainedRangesRequest { hello, broker: name, ranges: ranges.collect() };
                 let reply = within(RECORDS_TIMEOUT, client.retained_ranges(request)).await?;
                 let next = run_blocking(|| on_ranges(store, &mut comparison, broker, reply));
-                next.ok_or_else(|| Status::invalid_argument("the ranges are malformed"))?
+                next.ok_or_else(|| Status::invalid_argument("the ranges are malformed or outdated"))?
             }
         };
         if store.is_backlogged() {
-            let (done, written) = oneshot::channel();
-            store.when_written(move || _ = done.send(()));
-            written.await.map_err(|_| Status::unavailable("the store is closed"))?;
+            store.flush().await?;
         }
         match next {
             Next::Ask(next) => ask = next,
@@ -313,16 +311,34 @@ async fn copy(inner: &Inner, retained: &Retained, peer: Incarnation) -> Result<(
     }
 }
 
+pub(super) fn on_digests(
+    store: &Store,
+    comparison: &mut Comparison,
+    reply: &proto::RetainedDigestsReply,
+) -> Option<Next> {
+    let theirs: Vec<_> = reply.brokers.iter().map(digests_of).collect::<Option<_>>()?;
+    // A copy of another version counts as equal, so nothing is taken from it.
+    let mut skipped = BTreeMap::new();
+    for ((broker, digests), sent) in theirs.iter().zip(&reply.brokers) {
+        if sent.version == STAGED || !store.meet_version(*broker, LogIndex(sent.version)) {
+            skipped.insert(*broker, *digests);
+        }
+    }
+    let ours = |broker| skipped.get(&broker).copied().unwrap_or_else(|| store.digests_of(broker));
+    Some(comparison.on_digests(&theirs, reply.more, reply.sound, ours))
+}
+
 pub(super) fn on_ranges(
     store: &Store,
     comparison: &mut Comparison,
     broker: BrokerId,
     reply: proto::RetainedRangesReply,
 ) -> Option<Next> {
-    let writes = Vec::from_iter(reply.records.into_iter().map(|it| wire::parse_record(broker, it)));
+    let records = reply.records.into_iter().map(|it| wire::parse_record(broker, it)).map(|it| (it.topic, it.record));
+    let effect = store.copy_version(broker, LogIndex(reply.version), records).ok()?;
     let part = |proto::RetainedPart { from, sum }| Part { from, sum };
     let answers = Vec::from_iter(reply.answers.into_iter().map(|it| it.parts.into_iter().map(part).collect()));
-    comparison.on_ranges(store.copy(&writes), reply.sound, &answers, |range| store.sum(broker, range))
+    comparison.on_ranges(effect, reply.sound, &answers, |range| store.sum(broker, range))
 }
 
 async fn within<T>(
@@ -347,7 +363,7 @@ pub(super) fn peer_time(reply: &proto::RetainedDigestsReply) -> PeerTime {
     }
 }
 
-pub(super) fn digests_of(broker: &proto::BrokerDigests) -> Option<(BrokerId, Digests)> {
+fn digests_of(broker: &proto::BrokerDigests) -> Option<(BrokerId, Digests)> {
     let digests: [u64; BUCKETS] = broker.sums.as_slice().try_into().ok()?;
     Some((wire::parse_broker(broker.broker.as_ref()?), digests))
 }
@@ -399,7 +415,7 @@ pub(super) fn digests(
     let brokers = found.into_iter().map(|(broker, digests)| proto::BrokerDigests {
         broker: Some(wire::broker_name(broker)),
         sums: digests.to_vec(),
-        version: 0,
+        version: store.version(broker).map_or(STAGED, |version| version.0),
     });
     Ok(proto::RetainedDigestsReply {
         brokers: brokers.collect(),
@@ -426,11 +442,14 @@ pub(super) async fn ranges(
     let proto::RetainedRangesRequest { broker, ranges, .. } = request.into_inner();
     let (broker, reader) = (named(broker)?, store.clone());
     let ranges = Vec::from_iter(ranges.into_iter().map(|it| (Range { from: it.from, to: it.to }, it.sum)));
-    let (found, answers) = blocking_io(move || reader.answer(broker, &ranges, ANSWER)).await?;
+    let before = store.version(broker);
+    let (found, answers) = blocking_io(move || reader.answer(broker, &ranges, Pages::ANSWER)).await?;
+    let unchanged = store.version(broker).filter(|version| Some(*version) == before);
+    let LogIndex(version) = unchanged.ok_or_else(|| Status::unavailable("the broker is moving"))?;
     let part = |Part { from, sum }| proto::RetainedPart { from, sum };
     let answers = answers.into_iter().map(|it| proto::RetainedParts { parts: it.into_iter().map(part).collect() });
     let records = found.into_iter().map(|(topic, record)| wire::record(topic, record)).collect();
-    Ok(proto::RetainedRangesReply { answers: answers.collect(), records, sound: store.sound(), version: 0 })
+    Ok(proto::RetainedRangesReply { answers: answers.collect(), records, sound: store.sound(), version })
 }
 
 fn named(broker: Option<proto::BrokerName>) -> Result<BrokerId, Status> {

@@ -176,7 +176,7 @@ pub struct BrokerDigests {
     /// A checksum for each of 64 buckets.
     #[prost(fixed64, repeated, tag = "2")]
     pub sums: ::prost::alloc::vec::Vec<u64>,
-    /// The version of the callee's copy. It rises when the broker moves into the cell, or is restored.
+    /// The version of the callee's copy. It rises when the broker moves into the cell. All bits are set until then.
     #[prost(uint64, tag = "3")]
     pub version: u64,
 }

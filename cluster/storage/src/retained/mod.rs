@@ -34,7 +34,7 @@ pub use catch_up::CatchUp;
 pub use comparison::{Ask, Comparison, Copied, CopyEffect, Next};
 pub use digest::{BUCKETS, Digests};
 pub use publisher::Publisher;
-pub use ranges::{Part, Range};
+pub use ranges::{Difference, Part, Range, Search};
 pub use record::{Record, Stamp, Time};
 pub use replication::{Members, Replication};
 pub use table::{Bounds, Cursor, Found, Page, Pages, RetainedFull, Source, Table, Totals};

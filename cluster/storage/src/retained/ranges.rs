@@ -1,7 +1,9 @@
 //! Finds the topics of a broker in which two nodes differ, by the sums of ever smaller ranges.
 
 use rookery_base::limits::RETAINED_CHUNK_BYTES;
+use serde::{Deserialize, Serialize};
 
+use super::Record;
 use super::scan::key;
 use super::tree::{Summary, Tree};
 
@@ -13,7 +15,7 @@ const RANGES_AT_ONCE: usize = 4096;
 const OPEN_RANGES: usize = 1 << 18;
 
 /// A range of sort keys. The default has all of them.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Range {
     /// The first key in it.
     pub from: String,
@@ -22,12 +24,28 @@ pub struct Range {
 }
 
 /// A part of a range. It ends where the next part begins, or with the range.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Part {
     /// The first sort key in it.
     pub from: String,
     /// The sum of its messages.
     pub sum: u64,
+}
+
+/// A peer's answer for a range in which the sums differ.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Difference {
+    /// All records that the peer has before the first part, with their topics.
+    pub records: Vec<(String, Record)>,
+    /// The parts that are yet to be compared.
+    pub parts: Vec<Part>,
+}
+
+impl Difference {
+    /// The part of the `asked` range for which the answer has all records.
+    pub fn covered(&self, asked: Range) -> Range {
+        Range { from: asked.from, to: self.parts.first().map(|part| part.from.clone()).or(asked.to) }
+    }
 }
 
 impl Range {
@@ -50,14 +68,31 @@ impl Range {
         end.sum.wrapping_sub(start.sum)
     }
 
+    /// Up to `most` ranges that together are this one, each with its sum. They have equally many records, unless their
+    /// keys would not fit into one request.
+    pub(super) fn split(&self, tree: &Tree, most: usize) -> Vec<(Self, u64)> {
+        let Some(parts) = self.divide_into(tree, most) else { return vec![(self.clone(), self.sum(tree))] };
+        let ends = parts.iter().skip(1).map(|part| Some(part.from.clone())).chain([self.to.clone()]);
+        parts.iter().zip(ends).map(|(part, to)| (Self { from: part.from.clone(), to }, part.sum)).collect()
+    }
+
     /// Parts with equally many records. `None` if it has fewer than two.
     pub(super) fn divide(&self, tree: &Tree) -> Option<Vec<Part>> {
+        self.divide_into(tree, PARTS)
+    }
+
+    fn divide_into(&self, tree: &Tree, most: usize) -> Option<Vec<Part>> {
         let (start, end) = self.ends(tree);
         let records = end.records.checked_sub(start.records).filter(|records| *records > 1)?;
-        let count = records.min(PARTS);
+        let count = records.min(most);
+        let mut bytes = 0;
         let (mut parts, mut from, mut before) = (Vec::new(), self.from.as_str(), start.sum);
         for part in 1..count {
             let to = tree.key_at(start.records + records * part / count)?;
+            bytes += to.len();
+            if 2 * bytes > RETAINED_CHUNK_BYTES {
+                break;
+            }
             let through = tree.before(to).sum;
             parts.push(Part { from: from.to_owned(), sum: through.wrapping_sub(before) });
             (from, before) = (to, through);
@@ -69,14 +104,19 @@ impl Range {
 
 /// The ranges of a broker that may still differ.
 #[derive(Debug, Default)]
-pub(super) struct Search {
-    /// The ranges of the last request, in order, with the peer's sums.
-    asked: Vec<(Range, u64)>,
+pub struct Search {
+    /// The ranges of the last request, in order, with the peer's sums if they are known.
+    asked: Vec<(Range, Option<u64>)>,
     /// The later ones, in reverse order.
-    open: Vec<(Range, u64)>,
+    open: Vec<(Range, Option<u64>)>,
 }
 
 impl Search {
+    /// A search whose first request has these ranges, in order. Small ranges save round trips.
+    pub fn within(ranges: &[(Range, u64)]) -> Self {
+        Self { asked: ranges.iter().map(|(range, _)| (range.clone(), None)).collect(), open: Vec::new() }
+    }
+
     /// Begins with another broker, and gives the range to ask for.
     pub fn begin(&mut self) -> Range {
         *self = Self { asked: vec![Default::default()], open: Vec::new() };
@@ -100,7 +140,7 @@ impl Search {
                 if part == whole || part.from < whole.from || !part.ends_after(from) {
                     return None;
                 }
-                self.open.push((part, *sum));
+                self.open.push((part, Some(*sum)));
             }
         }
         let (mut request, mut bytes) = (Vec::new(), 0);
@@ -109,7 +149,7 @@ impl Search {
             && let Some((range, theirs)) = self.open.pop()
         {
             let sum = ours(&range);
-            if sum != theirs {
+            if Some(sum) != theirs {
                 bytes += range.from.len() + range.to.as_ref().map_or(0, String::len);
                 request.push((range.clone(), sum));
                 self.asked.push((range, theirs));

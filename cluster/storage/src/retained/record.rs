@@ -3,10 +3,11 @@
 use bytes::Bytes;
 use rookery_base::clock::UnixMillis;
 use rookery_base::ids::NodeId;
+use serde::{Deserialize, Serialize};
 
 /// Hybrid time: milliseconds of the cluster's time in the upper bits, and a counter of 16 bits below. It advances with
 /// the cluster's time, and is always later than every hybrid time that the node has seen.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Time(pub u64);
 
 impl Time {
@@ -27,7 +28,7 @@ impl Time {
 }
 
 /// Time and node of a write. No two writes have the same stamp.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Stamp {
     /// The hybrid time.
     pub time: Time,
@@ -36,7 +37,7 @@ pub struct Stamp {
 }
 
 /// The record of a topic: a message or a tombstone.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
     /// When and where it was written.
     pub stamp: Stamp,

@@ -3,6 +3,7 @@
 mod bodies;
 mod cache;
 mod identities;
+mod imports;
 mod read;
 mod shares;
 mod snapshot;

@@ -13,7 +13,7 @@ use rookery_broker::Mail;
 use rookery_cluster::forward::Forward;
 use rookery_cluster::join::NodeFiles;
 use rookery_edge::admission::{retained_bounds, settings_of};
-use rookery_metadata::{Broker, Change, Lease, State};
+use rookery_metadata::{Broker, Change, Lease, MovePhase, State};
 use rookery_net::TlsPeerChannels;
 use rookery_raft::Groups;
 use rookery_storage::retained::Members;
@@ -93,8 +93,6 @@ pub async fn whereabouts(
 pub async fn workers(mut view: Arc<State>, forward: Forward, services: Arc<NodeServices>) {
     let (own, cell, retained) = (services.node, services.cell, &services.store);
     let (mut views, mut members, mut live) = (services.metadata.watch(), None, None);
-    view.brokers().for_each(|broker| bound_retained(retained, &view, broker));
-    drop_retained_of_homes(&services, &view);
     loop {
         let next = views.borrow_and_update().clone();
         let (now_members, now_live) = (members_of(&next, cell), live_peers(own, next.leases(cell)));
@@ -133,12 +131,34 @@ fn gateways(own: NodeId, view: &State) -> BTreeMap<NodeId, NodeId> {
     peers.filter_map(|peer| Some((*peer, *by_region.get(&region(*peer))?))).collect()
 }
 
-/// After a restore, the cluster's store has the retained messages of homes until these have copied them.
-fn drop_retained_of_homes(services: &NodeServices, view: &State) {
-    let is_elsewhere = |it: &BrokerId| {
-        view.home(view.cell_of(*it)).is_some_and(|home| home.id != services.cell && !home.awaits_retained)
-    };
-    view.brokers().map(|it| it.id).filter(is_elsewhere).for_each(|broker| services.store.remove(broker));
+/// Keeps, stages or drops the retained messages of each broker. Call this before the cell's workers start.
+pub fn place_all_retained(services: &NodeServices, view: &State) {
+    let deleted = services.store.brokers().into_iter().filter(|id| view.broker(*id).is_none());
+    deleted.for_each(|id| drop_retained(&services.store, view, id));
+    view.brokers().for_each(|broker| place_retained(services, view, broker));
+}
+
+fn place_retained(services: &NodeServices, view: &State, broker: &Broker) {
+    let store = &services.store;
+    let cell = view.cell_of(broker.id);
+    // After a restore, the cluster's store has the retained messages of homes until these have copied them.
+    let is_awaited = view.home(cell).is_some_and(|home| home.awaits_retained);
+    match view.move_of(broker.id) {
+        _ if cell == services.cell || is_awaited => store.keep(broker.id, view.retained_version(broker.id)),
+        Some(it) if it.target.cell() == services.cell && it.phase.is_before_switch() => store.stage(broker.id, it.step),
+        Some(it) if it.source.cell() == services.cell && it.phase == MovePhase::Switching => {}
+        // The store of a home never hears of this broker, so it need not remember to refuse it.
+        None if services.cell != CellId::CLUSTER && store.totals_of(broker.id).records == 0 => return,
+        _ => return drop_retained(store, view, broker.id),
+    }
+    bound_retained(store, view, broker);
+}
+
+fn drop_retained(store: &Store, view: &State, broker: BrokerId) {
+    // Behind a network partition, a node may start with metadata from before the broker arrived.
+    if store.version(broker) <= Some(view.applied()) {
+        store.remove(broker);
+    }
 }
 
 /// Tells workers and the store of retained messages what has changed since `seen`.
@@ -146,7 +166,7 @@ fn tell(services: &NodeServices, retained: &Store, view: &State, seen: &State) {
     match view.changes_since(seen.applied()) {
         Some(changes) => changes.for_each(|change| match change {
             Change::Broker { id, restricts } => {
-                reconfigure(services, retained, view, *id);
+                reconfigure(services, view, *id);
                 if *restricts {
                     recheck(services, Some(*id));
                 }
@@ -155,17 +175,22 @@ fn tell(services: &NodeServices, retained: &Store, view: &State, seen: &State) {
             Change::Token(id) if view.token(*id).is_none() => recheck(services, None),
             Change::BrokerDeleted(id) => {
                 recheck(services, Some(*id));
-                retained.remove(*id);
+                // A restore may have brought the broker back already.
+                if view.broker(*id).is_none() {
+                    drop_retained(retained, view, *id);
+                }
             }
-            Change::Placement => drop_retained_of_homes(services, view),
+            Change::Placement => {
+                let may_move = |id| view.cell_of(id) != CellId::CLUSTER || seen.cell_of(id) != CellId::CLUSTER;
+                view.brokers().filter(|it| may_move(it.id)).for_each(|broker| place_retained(services, view, broker));
+            }
             _ => {}
         }),
         None => {
-            view.brokers().for_each(|broker| reconfigure(services, retained, view, broker.id));
+            view.brokers().for_each(|broker| reconfigure(services, view, broker.id));
             recheck(services, None);
             let gone = seen.brokers().map(|broker| broker.id).filter(|id| view.broker(*id).is_none());
-            gone.for_each(|id| retained.remove(id));
-            drop_retained_of_homes(services, view);
+            gone.for_each(|id| drop_retained(retained, view, id));
         }
     }
     services.told(view.applied());
@@ -187,9 +212,9 @@ fn bound_retained(retained: &Store, view: &State, broker: &Broker) {
     retained.assign(broker.id, view.namespace_holder(broker.id));
 }
 
-fn reconfigure(services: &NodeServices, retained: &Store, view: &State, id: BrokerId) {
+fn reconfigure(services: &NodeServices, view: &State, id: BrokerId) {
     let Some(broker) = view.broker(id) else { return };
-    bound_retained(retained, view, broker);
+    place_retained(services, view, broker);
     let settings = Arc::new(settings_of(view, broker));
     for mailbox in services.mailboxes() {
         mailbox.post(Mail::Reconfigured { broker: id, settings: settings.clone() });

@@ -146,7 +146,7 @@ impl Node {
             services.sessions.attach(WorkerId(id as u16), port);
         }
         let (store, mailboxes) = (&services.store, services.mailboxes());
-        store.brokers().into_iter().filter(|it| view.broker(*it).is_none()).for_each(|deleted| store.remove(deleted));
+        follow::place_all_retained(services, &view);
         let seed = self.rng.u64();
         let config = ForwardConfig {
             own: incarnation,

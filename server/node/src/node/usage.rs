@@ -150,7 +150,9 @@ pub fn here(cells: &Cells, is_wanted: impl Fn(BrokerId) -> bool) -> NodeUsage {
         for (broker, connections) in cell.quota.connections().into_iter().filter(|(broker, _)| is_wanted(*broker)) {
             usage.clients.entry(broker).or_default().connections += connections;
         }
-        for broker in cell.store.brokers().into_iter().filter(|broker| is_wanted(*broker)) {
+        // The stores of two cells have a broker that moves.
+        let view = cell.metadata.view();
+        for broker in cell.store.brokers().into_iter().filter(|it| is_wanted(*it) && view.cell_of(*it) == cell.cell) {
             let (totals, retained) = (cell.store.totals_of(broker), usage.retained.entry(broker).or_default());
             retained.retained_messages += totals.messages as u64;
             retained.retained_bytes += totals.bytes as u64;

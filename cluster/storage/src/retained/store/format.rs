@@ -23,10 +23,12 @@ pub(super) const BATCH_HEADER: usize = 24;
 pub(super) enum Entry {
     /// A topic's record.
     Record(BrokerId, String, Record),
-    /// The broker was deleted. Its earlier records do not count.
+    /// The broker was deleted, or its copy was dropped. Its earlier records do not count.
     Removed(BrokerId),
     /// At this time the node had all retained messages.
     CaughtUp(UnixMillis),
+    /// A record that wins over all earlier entries of its topic. Only moves write it, so it needs cluster version 14.
+    Replacement(BrokerId, String, Record),
 }
 
 pub(super) fn put_header(out: &mut Vec<u8>, salt: u64) {
@@ -93,6 +95,7 @@ impl Entry {
     pub(super) fn put(&self, out: &mut Vec<u8>) {
         match self {
             Self::Record(broker, topic, record) => put_record(out, *broker, topic, record),
+            Self::Replacement(broker, topic, record) => put_replacement(out, *broker, topic, record),
             Self::Removed(broker) => {
                 out.put_u8(2);
                 out.put_u128_le(broker.0);
@@ -107,9 +110,10 @@ impl Entry {
     /// Reads the next entry. `None` if it is malformed, which the checksum rules out.
     pub(super) fn take(from: &mut &[u8]) -> Option<Self> {
         match from.try_get_u8().ok()? {
-            1 => take_record(from),
+            1 => take_record(from, Self::Record),
             2 => Some(Self::Removed(BrokerId(from.try_get_u128_le().ok()?))),
             3 => Some(Self::CaughtUp(UnixMillis(from.try_get_u64_le().ok()?))),
+            4 => take_record(from, Self::Replacement),
             _ => None,
         }
     }
@@ -118,6 +122,15 @@ impl Entry {
 /// The message is the end of the entry.
 pub(super) fn put_record(out: &mut Vec<u8>, broker: BrokerId, topic: &str, record: &Record) {
     out.put_u8(1);
+    put_fields(out, broker, topic, record);
+}
+
+pub(super) fn put_replacement(out: &mut Vec<u8>, broker: BrokerId, topic: &str, record: &Record) {
+    out.put_u8(4);
+    put_fields(out, broker, topic, record);
+}
+
+fn put_fields(out: &mut Vec<u8>, broker: BrokerId, topic: &str, record: &Record) {
     out.put_u128_le(broker.0);
     out.put_u64_le(record.stamp.time.0);
     out.put_u64_le(record.stamp.node.0);
@@ -133,7 +146,7 @@ pub(super) fn put_record(out: &mut Vec<u8>, broker: BrokerId, topic: &str, recor
     }
 }
 
-fn take_record(from: &mut &[u8]) -> Option<Entry> {
+fn take_record(from: &mut &[u8], entry: fn(BrokerId, String, Record) -> Entry) -> Option<Entry> {
     let broker = BrokerId(from.try_get_u128_le().ok()?);
     let time = Time(from.try_get_u64_le().ok()?);
     let stamp = Stamp { time, node: NodeId(from.try_get_u64_le().ok()?) };
@@ -141,7 +154,7 @@ fn take_record(from: &mut &[u8]) -> Option<Entry> {
     let expires = if flags & 2 != 0 { Some(UnixMillis(from.try_get_u64_le().ok()?)) } else { None };
     let topic = String::from_utf8(take_bytes(from)?.to_vec()).ok()?;
     let message = if flags & 1 != 0 { Some(Bytes::copy_from_slice(take_bytes(from)?)) } else { None };
-    Some(Entry::Record(broker, topic, Record { stamp, expires, message }))
+    Some(entry(broker, topic, Record { stamp, expires, message }))
 }
 
 fn take_bytes<'a>(from: &mut &'a [u8]) -> Option<&'a [u8]> {

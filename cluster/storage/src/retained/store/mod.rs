@@ -13,6 +13,7 @@
 //!    disk that runs low, that happens as soon as a fifth is obsolete.
 //! 6. The index file only makes a start faster. The file of records is complete without it.
 
+mod copies;
 mod file;
 mod format;
 mod index;
@@ -24,11 +25,12 @@ mod stats;
 #[cfg(test)]
 mod tests;
 mod time;
+mod version_file;
 mod writer;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
@@ -41,12 +43,15 @@ use rookery_base::ids::BrokerId;
 use rookery_base::limits;
 use rookery_base::quota::Holder;
 use rookery_base::rng::SharedRng;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
+use self::copies::Copies;
+pub use self::copies::ImportError;
 use self::readers::Readers;
 pub use self::stats::StoreStats;
 use self::time::ClusterTime;
 pub use self::time::{Meeting, PeerTime};
+use self::version_file::Versions;
 use self::writer::{FileState, Writer};
 pub use super::table::unstored::Unstored;
 use super::table::{CHANGES_AT_ONCE, Topics};
@@ -120,6 +125,9 @@ pub struct Store {
 
 struct Shared {
     clock: SharedClock,
+    disk: SharedDisk,
+    dir: PathBuf,
+    copies: RwLock<Copies>,
     table: RwLock<Table>,
     /// The file of the table's generation. Lock the table first.
     file: Mutex<Option<Arc<dyn DiskFile>>>,
@@ -138,7 +146,7 @@ struct Shared {
     caught_up: Mutex<Option<UnixMillis>>,
 }
 
-/// Brokers that were deleted recently.
+/// Brokers that were deleted recently, or belong to another cell.
 #[derive(Default)]
 struct Removed {
     all: BTreeSet<BrokerId>,
@@ -150,6 +158,8 @@ struct Removed {
 struct Queue {
     has_news: bool,
     removed: Vec<BrokerId>,
+    /// The versions of all copies, if they have changed.
+    versions: Option<Versions>,
     caught_up: Option<UnixMillis>,
     /// The node has caught up, but what it has copied may not be on disk yet.
     has_unwritten_copies: bool,
@@ -178,8 +188,13 @@ impl Store {
     pub fn open(dir: &Path, disk: SharedDisk, config: StoreConfig) -> Result<Store, LogOpenError> {
         let (folder, opened) = open::open(dir, disk, &config)?;
         let file = FileState::of(&opened);
-        let lag = lag_file::read(&folder).map_err(|source| LogOpenError::Io { path: dir.to_path_buf(), source })?;
+        let unread = |source| LogOpenError::Io { path: dir.to_path_buf(), source };
+        let lag = lag_file::read(&folder).map_err(unread)?;
+        let copies = Copies::new(version_file::read(&folder).map_err(unread)?, &opened.table);
         let shared = Arc::new(Shared {
+            disk: folder.disk.clone(),
+            dir: dir.to_owned(),
+            copies: RwLock::new(copies),
             clock: config.clock.clone(),
             time: ClusterTime::new(config.clock.clone(), opened.caught_up, lag, opened.table.latest()),
             table: RwLock::new(opened.table),
@@ -288,6 +303,16 @@ impl Store {
         self.take(&[], Source::Copied, Some(Box::new(durable)), || {});
     }
 
+    /// Waits until everything that was stored so far is on disk.
+    ///
+    /// # Errors
+    /// The store was closed before.
+    pub async fn flush(&self) -> io::Result<()> {
+        let (done, written) = oneshot::channel();
+        self.when_written(move || _ = done.send(()));
+        written.await.map_err(|_| io::Error::other("the store is closed"))
+    }
+
     /// Stores records that were copied from a peer, and gives their effect.
     pub fn copy(&self, writes: &[Write]) -> CopyEffect {
         let mut effect = CopyEffect::NONE;
@@ -303,19 +328,6 @@ impl Store {
             self.take(&some, Source::Copied, None, || {});
         }
         effect
-    }
-
-    /// Deletes the messages of a deleted broker, in memory and on disk. From now on, none is accepted.
-    pub fn remove(&self, broker: BrokerId) {
-        self.shared.bounds.write().remove(&broker);
-        let mut table = self.shared.table.write();
-        self.shared.removed.write().add(broker);
-        if let Some(records) = table.remove(broker) {
-            self.shared.tell(|queue| {
-                queue.removed.push(broker);
-                queue.garbage.push(records);
-            });
-        }
     }
 
     /// The brokers that have records.
@@ -421,6 +433,12 @@ impl Store {
 }
 
 impl Removed {
+    fn forget(&mut self, broker: BrokerId) {
+        if self.all.remove(&broker) {
+            self.in_order.retain(|it| *it != broker);
+        }
+    }
+
     fn add(&mut self, broker: BrokerId) {
         if !self.all.insert(broker) {
             return;

@@ -154,8 +154,11 @@ impl Opened {
     fn apply(&mut self, at: Position, body: &[u8], now: Moment) {
         let mut rest = body;
         while let Some(entry) = Entry::take(&mut rest) {
+            if let Entry::Replacement(broker, topic, _) = &entry {
+                self.table.forget(*broker, topic);
+            }
             match entry {
-                Entry::Record(broker, topic, record) => {
+                Entry::Record(broker, topic, record) | Entry::Replacement(broker, topic, record) => {
                     let offset = at.in_body(body.len() - rest.len() - record.bytes());
                     self.table.replay(now, broker, topic, record, offset);
                 }

@@ -13,7 +13,7 @@ use rookery_base::ids::BrokerId;
 use super::file::fetch;
 use super::{Shared, Store};
 use crate::retained::table::Stored;
-use crate::retained::{Cursor, Digests, Page, Pages, Part, Range, Record, Table};
+use crate::retained::{Cursor, Difference, Digests, Page, Pages, Part, Range, Record, Table};
 
 /// Records with their topics.
 type Records = Vec<(String, Record)>;
@@ -84,6 +84,11 @@ impl Store {
         self.shared.table.read().sum(broker, range)
     }
 
+    /// See [`Table::split`].
+    pub fn split(&self, broker: BrokerId, range: &Range, most: usize) -> Vec<(Range, u64)> {
+        self.shared.table.read().split(broker, range, most)
+    }
+
     /// Records of a broker, including tombstones, in the buckets of `mask` and after the topic `after`. Also gives the
     /// topic at which to continue, if there are more. Damaged messages are left out, see [`Store::awaits_repair`].
     ///
@@ -109,23 +114,47 @@ impl Store {
         &self,
         broker: BrokerId,
         ranges: &[(Range, u64)],
-        mut most: Pages,
+        most: Pages,
     ) -> io::Result<(Records, Vec<Vec<Part>>)> {
-        let (mut all, mut answers) = (Vec::new(), Vec::new());
+        let answers = self.differences(broker, ranges, most)?.into_iter().map(Option::unwrap_or_default);
+        let (records, parts): (Vec<_>, _) = answers.map(|it| (it.records, it.parts)).unzip();
+        Ok((records.into_iter().flatten().collect(), parts))
+    }
+
+    /// As [`Store::answer`], range by range. A range with equal sums gets `None`.
+    ///
+    /// # Errors
+    /// Those of the disk.
+    pub fn differences(
+        &self,
+        broker: BrokerId,
+        ranges: &[(Range, u64)],
+        mut most: Pages,
+    ) -> io::Result<Vec<Option<Difference>>> {
+        let mut answers = Vec::new();
         for (range, theirs) in ranges {
-            let (records, parts) = self.shared.read(|table| table.answer(broker, range, *theirs, most))?;
+            let (records, parts) = self.shared.read(|table| {
+                if table.sum(broker, range) == *theirs {
+                    return (Vec::new(), None);
+                }
+                let (records, parts) = table.answer(broker, range, *theirs, most);
+                (records, Some(parts))
+            })?;
+            let Some(parts) = parts else {
+                answers.push(None);
+                continue;
+            };
             let records = named(records);
             let sizes = records.iter().map(|(topic, record)| topic.len() + record.bytes());
             most.bytes = most.bytes.saturating_sub(sizes.chain(parts.iter().map(|part| part.from.len())).sum());
             most.messages -= records.len();
             most.steps = most.steps.saturating_sub(parts.len());
-            all.extend(records);
-            answers.push(parts);
+            answers.push(Some(Difference { records, parts }));
             if most.bytes == 0 || most.messages == 0 || most.steps == 0 {
                 break;
             }
         }
-        Ok((all, answers))
+        Ok(answers)
     }
 }
 

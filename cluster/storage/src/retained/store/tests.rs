@@ -1,5 +1,6 @@
 mod measure;
 mod model;
+mod moves;
 mod on_disk;
 mod watched;
 

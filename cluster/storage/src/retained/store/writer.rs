@@ -12,9 +12,10 @@ use rookery_base::mutants::Mutant;
 
 use self::upkeep::Job;
 use super::file::{Appender, Position};
-use super::format::{Entry, put_record};
+use super::format::{Entry, put_record, put_replacement};
 use super::index::Snapshot;
 use super::open::{Folder, Opened};
+use super::version_file::{self, Versions};
 use super::{Durable, Shared, StoreConfig, lag_file};
 use crate::retained::Table;
 use crate::retained::table::{CHANGES_AT_ONCE, Offsets, Stored};
@@ -74,9 +75,11 @@ impl FileState {
     }
 }
 
-/// What follows the records that were unwritten at one moment.
+/// What is written together with the records that were unwritten at one moment.
 struct Round {
+    /// These precede the records, because a broker may have returned.
     removed: Vec<BrokerId>,
+    versions: Option<Versions>,
     caught_up: Option<UnixMillis>,
     waiters: Vec<Durable>,
     /// The end of the file and the table at that moment, if an index file is due.
@@ -92,11 +95,13 @@ struct Batch {
 }
 
 impl Batch {
-    fn of(records: Vec<Stored>) -> Self {
+    fn of(removed: &[BrokerId], records: Vec<Stored>) -> Self {
         let mut batch = Self::default();
+        removed.iter().for_each(|broker| Entry::Removed(*broker).put(&mut batch.body));
         for stored in records {
             let Some(record) = stored.record() else { continue };
-            put_record(&mut batch.body, stored.broker, &stored.topic, &record);
+            let put = if stored.replaces { put_replacement } else { put_record };
+            put(&mut batch.body, stored.broker, &stored.topic, &record);
             batch.records.push((stored, batch.body.len() - record.bytes()));
         }
         batch
@@ -180,7 +185,10 @@ impl Writer {
         (queue.has_news, self.closing) = (false, queue.closing);
         let void = (damaged || outdated).then(|| self.on_records_lost(outdated));
         let index_from = self.index_due(table.totals());
-        let has_work = !queue.waiters.is_empty() || !queue.removed.is_empty() || queue.caught_up.is_some();
+        let has_work = !queue.waiters.is_empty()
+            || !queue.removed.is_empty()
+            || queue.caught_up.is_some()
+            || queue.versions.is_some();
         let now = shared.clock.now();
         let may_linger = if now < self.next_round && !self.closing { LINGERING_BYTES } else { 0 };
         self.is_lingering = self.round.is_none() && table.backlog() > 0;
@@ -189,6 +197,7 @@ impl Writer {
             table.begin_round();
             self.round = Some(Round {
                 removed: std::mem::take(&mut queue.removed),
+                versions: queue.versions.take(),
                 caught_up: queue.caught_up.take(),
                 waiters: std::mem::take(&mut queue.waiters),
                 snapshot: index_from.map(|from| (from, Box::new(table.snapshot()) as Snapshot)),
@@ -216,8 +225,7 @@ impl Writer {
     fn write_batch(&mut self) -> io::Result<Option<Batch>> {
         let Some(round) = self.round.as_ref().filter(|_| self.file.current.is_some()) else { return Ok(None) };
         let (records, is_last) = self.shared.table.read().batch(BATCH_BYTES);
-        let mut batch = Batch::of(records);
-        round.removed.iter().filter(|_| is_last).for_each(|broker| Entry::Removed(*broker).put(&mut batch.body));
+        let mut batch = Batch::of(&round.removed, records);
         let changes = batch.body.len();
         if let Some(at) = round.caught_up.filter(|_| is_last && !self.file.outdated) {
             Entry::CaughtUp(at).put(&mut batch.body);
@@ -227,6 +235,12 @@ impl Writer {
             let at = [self.append(&batch.body)?, self.append_to_next(&batch.body[..changes])];
             batch.note(&self.shared, at, Table::written);
             self.shared.count_written(changes as u64);
+        }
+        if let Some(round) = &mut self.round {
+            round.removed.clear();
+            if is_last && let Some(versions) = &round.versions {
+                version_file::write(&self.folder, versions)?;
+            }
         }
         if let Some(round) = self.round.take_if(|_| is_last) {
             self.end_round(round);

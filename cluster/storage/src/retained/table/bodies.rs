@@ -1,6 +1,7 @@
 //! Where the bytes of a message are: in memory until they are written, then in the file, and perhaps in the cache.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -24,6 +25,8 @@ pub(in crate::retained) struct Stored {
     pub topic: String,
     pub slot: Slot,
     pub message: Option<Bytes>,
+    /// Whether it is to be written as a replacement, which wins over all earlier entries of its topic.
+    pub replaces: bool,
 }
 
 impl Stored {
@@ -65,7 +68,15 @@ pub(in crate::retained) struct Offsets {
     pub next: Option<u64>,
 }
 
-type Records = BTreeMap<(BrokerId, String), (Slot, Option<Bytes>)>;
+type Records = BTreeMap<(BrokerId, String), Queued>;
+
+#[derive(Debug)]
+struct Queued {
+    slot: Slot,
+    message: Option<Bytes>,
+    /// See [`Stored::replaces`].
+    replaces: bool,
+}
 
 /// Records that are not on disk yet. They are written in rounds, so a busy topic costs one entry for each round.
 #[derive(Debug, Default)]
@@ -81,16 +92,29 @@ fn size(topic: &str, slot: &Slot) -> usize {
 
 impl Unwritten {
     pub fn add(&mut self, broker: BrokerId, topic: &str, slot: Slot, message: Option<Bytes>) {
-        self.bytes += size(topic, &slot);
-        let old = self.next.insert((broker, topic.to_owned()), (slot, message));
-        self.bytes -= old.map_or(0, |(old, _)| size(topic, &old));
+        self.queue(broker, topic, Queued { slot, message, replaces: false });
+    }
+
+    pub fn add_replacement(&mut self, broker: BrokerId, topic: &str, slot: Slot, message: Option<Bytes>) {
+        self.queue(broker, topic, Queued { slot, message, replaces: true });
+    }
+
+    fn queue(&mut self, broker: BrokerId, topic: &str, mut record: Queued) {
+        self.bytes += size(topic, &record.slot);
+        match self.next.entry((broker, topic.to_owned())) {
+            Entry::Vacant(entry) => _ = entry.insert(record),
+            Entry::Occupied(mut entry) => {
+                record.replaces |= entry.get().replaces;
+                self.bytes -= size(topic, &entry.insert(record).slot);
+            }
+        }
     }
 
     /// Drops the records that were not published in `epoch`.
     pub fn keep_published(&mut self, epoch: u64) {
-        self.round.retain(|_, (slot, _)| slot.epoch == epoch);
-        self.next.retain(|_, (slot, _)| slot.epoch == epoch);
-        self.bytes = self.round.iter().chain(&self.next).map(|((_, topic), (slot, _))| size(topic, slot)).sum();
+        self.round.retain(|_, it| it.slot.epoch == epoch);
+        self.next.retain(|_, it| it.slot.epoch == epoch);
+        self.bytes = self.round.iter().chain(&self.next).map(|((_, topic), it)| size(topic, &it.slot)).sum();
     }
 }
 
@@ -98,11 +122,11 @@ impl Table {
     pub(super) fn stored(&self, broker: BrokerId, topic: String, slot: Slot) -> Stored {
         let name = (broker, topic);
         let unwritten = self.unwritten.next.get(&name).or_else(|| self.unwritten.round.get(&name));
-        let message = match unwritten.filter(|(queued, _)| queued.rank() == slot.rank()) {
-            Some((_, message)) => message.clone(),
+        let message = match unwritten.filter(|queued| queued.slot.rank() == slot.rank()) {
+            Some(queued) => queued.message.clone(),
             None => self.cache.get(broker, &slot).cloned(),
         };
-        Stored { broker, topic: name.1, slot, message }
+        Stored { broker, topic: name.1, slot, message, replaces: false }
     }
 
     pub(in crate::retained) fn get(&self, broker: BrokerId, topic: &str) -> Option<Stored> {
@@ -114,6 +138,17 @@ impl Table {
         self.unwritten.bytes
     }
 
+    /// Drops a broker's records from the next round.
+    pub(in crate::retained) fn forget_unwritten(&mut self, broker: BrokerId) {
+        let Unwritten { next, bytes, .. } = &mut self.unwritten;
+        next.retain(|(of, topic), queued| {
+            if *of == broker {
+                *bytes -= size(topic, &queued.slot);
+            }
+            *of != broker
+        });
+    }
+
     /// Begins a round with all unwritten records.
     pub(in crate::retained) fn begin_round(&mut self) {
         self.unwritten.round.append(&mut self.unwritten.next);
@@ -122,12 +157,18 @@ impl Table {
     /// The first records of the round, with about `most` bytes, and whether they are its last.
     pub(in crate::retained) fn batch(&self, most: usize) -> (Vec<Stored>, bool) {
         let (mut batch, mut bytes) = (Vec::new(), 0);
-        for ((broker, topic), (slot, message)) in &self.unwritten.round {
+        for ((broker, topic), Queued { slot, message, replaces }) in &self.unwritten.round {
             if bytes >= most {
                 return (batch, false);
             }
             bytes += size(topic, slot);
-            batch.push(Stored { broker: *broker, topic: topic.clone(), slot: *slot, message: message.clone() });
+            batch.push(Stored {
+                broker: *broker,
+                topic: topic.clone(),
+                slot: *slot,
+                message: message.clone(),
+                replaces: *replaces,
+            });
         }
         (batch, true)
     }
@@ -138,7 +179,7 @@ impl Table {
             self.cache(record);
         }
         let old = self.unwritten.round.remove(&(record.broker, record.topic.clone()));
-        self.unwritten.bytes -= old.map_or(0, |(old, _)| size(&record.topic, &old));
+        self.unwritten.bytes -= old.map_or(0, |old| size(&record.topic, &old.slot));
     }
 
     /// Notes where a message is. False if it is not the topic's current record.
@@ -158,6 +199,11 @@ impl Table {
         old != new
     }
 
+    /// Forgets a topic's record, before its replacement is replayed.
+    pub(in crate::retained) fn forget(&mut self, broker: BrokerId, topic: &str) {
+        self.update(broker, topic, |_| None);
+    }
+
     /// Stores a record of the file, whose message is at `offset`.
     pub(in crate::retained) fn replay(
         &mut self,
@@ -174,7 +220,7 @@ impl Table {
         }
         // An equal record wins, too: a snapshot lacks the offsets of the round with which it began.
         if self.update(broker, &topic, |old| old.filter(|old| old.rank() > slot.rank()).or(Some(slot))) {
-            self.cache(&Stored { broker, topic, slot, message: record.message });
+            self.cache(&Stored { broker, topic, slot, message: record.message, replaces: false });
         }
     }
 

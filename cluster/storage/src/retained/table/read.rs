@@ -5,6 +5,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 use rookery_base::clock::UnixMillis;
 use rookery_base::ids::BrokerId;
+use rookery_base::limits::RETAINED_CHUNK_BYTES;
 use serde::{Deserialize, Serialize};
 
 use super::{Stored, Table};
@@ -28,6 +29,11 @@ pub struct Pages {
     pub bytes: usize,
     /// Number of topics that are checked, so that no page takes long.
     pub steps: usize,
+}
+
+impl Pages {
+    /// Limits of one answer to another node. A step is a topic that is checked, or a part of a range.
+    pub const ANSWER: Self = Self { messages: 4096, bytes: RETAINED_CHUNK_BYTES, steps: 16_384 };
 }
 
 /// A message that matches a filter.
@@ -166,6 +172,11 @@ impl Table {
     /// The sum of the messages in a range.
     pub fn sum(&self, broker: BrokerId, range: &Range) -> u64 {
         self.tree(broker).map_or(0, |tree| range.sum(tree))
+    }
+
+    /// Splits `range` into up to `most` ranges with equally many records, each with its sum.
+    pub fn split(&self, broker: BrokerId, range: &Range, most: usize) -> Vec<(Range, u64)> {
+        self.tree(broker).map_or_else(|| vec![(range.clone(), 0)], |tree| range.split(tree, most))
     }
 
     /// Answers a peer whose messages in `range` have the sum `theirs`. Gives records that it may lack, and the parts

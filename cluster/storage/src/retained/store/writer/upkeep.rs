@@ -46,7 +46,7 @@ impl Rewrite {
                 (records, last) => (records, Some((broker, last))),
             }
         })?;
-        let batch = Batch::of(records);
+        let batch = Batch::of(&[], records);
         if !batch.body.is_empty() {
             let at = self.new.append(&batch.body)?;
             batch.note(shared, [None, Some(at)], |table, record, offsets| _ = table.place(record, offsets));
