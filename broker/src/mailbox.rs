@@ -97,6 +97,10 @@ pub enum Mail {
     Address { broker: BrokerId, to: Addressees, packet: Bytes, answer: Published },
     /// Revocations, keys or settings of `broker` (`None`: of any broker) may have changed.
     Recheck { broker: Option<BrokerId> },
+    /// See [`super::core::Input::Pause`].
+    Pause(BrokerId),
+    /// Calls back with [`super::core::Core::has_programs`].
+    HasPrograms { broker: BrokerId, answer: Box<dyn FnOnce(bool) + Send> },
     /// A broker's limits changed.
     Reconfigured { broker: BrokerId, settings: Arc<Settings> },
     /// Ends every connection.

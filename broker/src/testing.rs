@@ -62,6 +62,8 @@ pub struct TestView {
     pub closes_on_transient: bool,
     /// See [`View::known_epoch`].
     pub known_epoch: Epoch,
+    /// Whether a move has paused [`BROKER`].
+    pub is_paused: bool,
     /// The IDs of revoked credentials.
     pub revoked: BTreeSet<String>,
     /// The settings of [`BROKER`], for messages without a connection.
@@ -87,6 +89,10 @@ impl View for TestView {
 
     fn known_epoch(&self, _: BrokerId, _: &str) -> Epoch {
         self.known_epoch
+    }
+
+    fn serves_broker(&self, broker: BrokerId) -> bool {
+        !(self.is_paused && broker == BROKER)
     }
 
     fn admits(&self, admitted: &Admitted) -> Result<(), Ending> {
@@ -156,6 +162,7 @@ impl Rig {
                 has_other_nodes: false,
                 closes_on_transient: false,
                 known_epoch: Epoch(0),
+                is_paused: false,
                 revoked: BTreeSet::new(),
                 settings: Arc::default(),
             },

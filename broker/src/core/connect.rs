@@ -49,7 +49,6 @@ impl Core {
     /// Handles the first packet of a connection.
     pub(super) fn on_greeting(
         &mut self,
-        now: Moment,
         key: ConnKey,
         first: u8,
         body: &[u8],
@@ -71,7 +70,7 @@ impl Core {
         }
         match self.clients.authenticate(key, *connect) {
             Some(Credentials::Unchecked(request)) => out.push(Effect::Authenticate { conn: key, request }),
-            Some(Credentials::Checked(admitted)) => self.on_authenticated(now, key, Ok(*admitted), out),
+            Some(Credentials::Checked(admitted)) => self.greeted = Some((key, admitted)),
             None => self.stats.impossible("a connect of no connection"),
         }
         Ok(())
@@ -82,11 +81,13 @@ impl Core {
         now: Moment,
         key: ConnKey,
         result: Result<Admitted, ReasonCode>,
+        view: &dyn View,
         out: &mut Vec<Effect>,
     ) {
         // The client may be gone by now.
         let Some(version) = self.clients.authenticating(key).map(|connect| connect.version) else { return };
         match result {
+            Ok(admitted) if !view.serves_broker(admitted.broker) => self.pass_on(key, admitted, out),
             Ok(admitted) if self.gates.closed(GateId::Connects, admitted.broker).is_some() => {
                 let shard = self.feeds.shard_of(admitted.broker, &admitted.client);
                 self.gates.wait(now, GateId::Connects, admitted.broker, Waiting::Connection(key), Some(shard));

@@ -135,7 +135,7 @@ impl Core {
         match waiting {
             Ok(waiting) => out.extend(self.held.await_acceptance(
                 self.clock,
-                ticket,
+                (broker, ticket),
                 (ReasonCode::SUCCESS, publish.qos),
                 waiting,
                 0,

@@ -247,6 +247,11 @@ impl Core {
         self.history.add(&(client.broker(), client.id().clone()), past);
     }
 
+    /// Undoes all that was done for an unanswered CONNECT, and sends the client nothing.
+    pub(super) fn withdraw_connect(&mut self, key: ConnKey, out: &mut Vec<Effect>) {
+        self.retire(key, false, Farewell::lost(Cause::Lost), out);
+    }
+
     /// The socket is gone.
     pub(super) fn on_closed(&mut self, key: ConnKey, out: &mut Vec<Effect>) {
         self.retire(key, false, Farewell::lost(Cause::Lost), out);

@@ -16,11 +16,13 @@ impl Core {
         self.passed.remove(&key)
     }
 
+    /// Gives up a connection whose CONNECT is not answered. Its client notices nothing.
     pub(super) fn pass_on(&mut self, key: ConnKey, admitted: Admitted, out: &mut Vec<Effect>) {
         if self.redirects(&admitted) {
             return self.redirect(key, out);
         }
-        self.passed.extend(self.clients.pass(key, admitted).map(|passed| (key, Box::new(passed))));
+        self.passed.extend(self.clients.passed(key, admitted).map(|passed| (key, Box::new(passed))));
+        self.withdraw_connect(key, out);
         out.push(Effect::Close { conn: key });
     }
 

@@ -100,7 +100,7 @@ impl Core {
     /// The hook has answered.
     pub(super) fn on_hooked(&mut self, now: Moment, verdicts: Vec<(u64, Verdict)>, out: &mut Vec<Effect>) {
         for (token, verdict) in verdicts {
-            // Unknown if the node has lost its lease meanwhile.
+            // Unknown if the node has lost its lease meanwhile, or a move has paused the broker.
             let Some(asked) = self.held.answered(token) else { continue };
             let passed = match verdict {
                 Verdict::Publish(None) => Ok(asked.packet().clone()),
@@ -127,7 +127,7 @@ impl Core {
     }
 
     /// Nobody gets this message. Its publisher is told why.
-    fn drop_asked(&mut self, now: Moment, asked: Asked, why: Ending, out: &mut Vec<Effect>) {
+    pub(super) fn drop_asked(&mut self, now: Moment, asked: Asked, why: Ending, out: &mut Vec<Effect>) {
         let tenant = self.tenants.of(asked.broker());
         let message = publish_in(asked.packet()).map(|publish| Message::new(publish.topic, &publish));
         let dropped = match why {

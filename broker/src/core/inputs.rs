@@ -75,6 +75,8 @@ pub enum Input<'a> {
     /// Revocations, keys or settings of `broker` (`None`: of any broker) may have changed: checks the connections
     /// again.
     Recheck { broker: Option<BrokerId> },
+    /// A move has paused the broker. This worker ends its connections, and acknowledges nothing that they or programs sent.
+    Pause(BrokerId),
     /// The broker's limits changed.
     Reconfigured { broker: BrokerId, settings: Arc<Settings> },
     /// An administrator disconnects a client. With `session`, its session ends too. Answered by [`Effect::Kicked`].

@@ -36,6 +36,7 @@ mod ingest;
 mod inputs;
 mod keys;
 mod overdrafts;
+mod pause;
 mod publish;
 mod read;
 mod refusals;
@@ -87,6 +88,7 @@ pub use self::ingest::{IngestBatch, Logged};
 pub use self::inputs::{Effect, Input, Via};
 pub use self::keys::ConnKey;
 use self::overdrafts::Overdrafts;
+pub use self::pause::PAUSED;
 pub use self::refusals::{Attempt, Refusal};
 pub use self::retain::Retaining;
 use self::retain::Retention;
@@ -146,6 +148,8 @@ pub struct Core {
     redirection: Option<Redirection>,
     /// See [`Core::take_passed`].
     passed: BTreeMap<ConnKey, Box<Passed>>,
+    /// A client that was admitted before it came here, and whose CONNECT was read in this step.
+    greeted: Option<(ConnKey, Box<Admitted>)>,
     /// The last number in a deduplication key, see `mqtt::session::DedupKey`.
     last_dedup_number: u16,
     /// Whether the interest of all live nodes is known (R11). Only then may clients publish.
@@ -209,6 +213,7 @@ impl Core {
             is_cut_off: false,
             closes_on_transient: false,
             passed: BTreeMap::new(),
+            greeted: None,
             clock: Moment::default(),
             calendar: Calendar::default(),
             next_tick: Moment::default(),
@@ -280,13 +285,15 @@ impl Core {
         }
         self.check_cut_off(matches!(input, Input::Tick), view, out);
         match input {
-            Input::Read { conn, bytes } => self.on_read(now, conn, bytes, out),
+            Input::Read { conn, bytes } => {
+                self.on_read(now, conn, bytes, out);
+                if let Some((conn, admitted)) = self.greeted.take() {
+                    self.on_authenticated(now, conn, Ok(*admitted), view, out);
+                }
+            }
             Input::Closed { conn } => self.on_closed(conn, out),
             Input::NoMemory { conn } => self.on_no_memory(conn, out),
-            Input::Authenticated { conn, result: Ok(admitted) } if !view.is_in_cell(admitted.broker) => {
-                self.pass_on(conn, admitted, out);
-            }
-            Input::Authenticated { conn, result } => self.on_authenticated(now, conn, result, out),
+            Input::Authenticated { conn, result } => self.on_authenticated(now, conn, result, view, out),
             Input::Claim(event) => self.on_claim(now, event, view, out),
             Input::Forwarded { origin, via, runs } => self.on_forwarded(now, origin, via, runs),
             Input::Feed(FeedEvent::Filters { shard, changes, .. }) => self.on_shard_filters(*shard, changes),
@@ -318,6 +325,9 @@ impl Core {
             Input::Ingested { ingest, token, logged } => self.on_ingested(ingest, token, logged, out),
             Input::IngestReady(ingest) => self.on_ingest_room(ingest),
             Input::Publish { ticket, publish } => self.on_program(now, ticket, &publish, view, out),
+            Input::Address { ticket, broker, .. } if !view.serves_broker(broker) => {
+                out.push(Effect::Published { ticket, reason: PAUSED.reason });
+            }
             Input::Address { ticket, broker, to, packet } => self.on_address(ticket, (broker, to), packet, out),
             Input::RetainedInStep => self.on_retained_in_step(),
             Input::RetainedComplete => self.on_retained_complete(),
@@ -326,6 +336,7 @@ impl Core {
             Input::Kick { ticket, client, session } => self.on_kick(ticket, client, session, out),
             Input::Evict { ticket, client } => self.on_evict(ticket, client, out),
             Input::Recheck { broker } => self.on_recheck(broker, view, out),
+            Input::Pause(broker) => self.on_pause(broker, out),
             Input::Reconfigured { broker, settings } => self.on_reconfigured(broker, &settings, out),
             Input::CloseAll { reason } => self.stop_serving(true, reason, view, out),
             Input::Redirect { most } => self.on_redirect(most, view, out),

@@ -182,7 +182,7 @@ impl Core {
     ) -> Result<Taken, Fault> {
         let Some(client) = self.clients.active(key) else {
             // Packets are read only from served clients and from new connections, so this is a new one.
-            self.on_greeting(now, key, frame.first_byte, body, out)?;
+            self.on_greeting(key, frame.first_byte, body, out)?;
             return Ok(Taken::Yes);
         };
         client.session_mut().heard(now);

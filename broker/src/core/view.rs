@@ -72,8 +72,8 @@ pub trait View {
         Epoch(0)
     }
 
-    /// Whether the cell of this worker serves the broker.
-    fn is_in_cell(&self, _broker: BrokerId) -> bool {
+    /// Whether the broker belongs to the cell of this worker, and no move has paused it.
+    fn serves_broker(&self, _broker: BrokerId) -> bool {
         true
     }
     /// Whether this worker belongs to a home, and its node has no lease of the cluster.
@@ -173,7 +173,7 @@ pub struct Admitted {
     pub ownership: Ownership,
 }
 
-/// An admitted client on its way to the cell that serves its broker.
+/// An admitted client on its way to the cell that serves its broker, or will serve it after a pause.
 #[derive(Clone, Debug)]
 pub struct Passed {
     /// Who it is.
@@ -204,6 +204,12 @@ impl Admitted {
             certificate: None,
             ownership: Ownership::default(),
         }
+    }
+
+    /// Takes the broker's new settings, and keeps its exemptions.
+    pub fn reconfigure(&mut self, settings: &Arc<Settings>) {
+        let own = &self.settings;
+        self.settings = if own.exempt { Arc::new(settings.with_exemptions(own)) } else { settings.clone() };
     }
 
     /// The name that it has authenticated with. `None` if it is anonymous, or if its credential names the client ID.

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::clients::Client;
 use super::end::{DRAINED, REBALANCED};
 use super::history::Cause;
+use super::pause::MOVING;
 use super::{Admitted, ConnKey, Core, Effect};
 use crate::mqtt::codec::{Connect, ReasonCode};
 use crate::mqtt::session::connect;
@@ -73,6 +74,7 @@ fn reason(cause: Cause) -> &'static str {
         Cause::Lost => "connection_lost",
         Cause::Server(ending) if ending == DRAINED => "node_drained",
         Cause::Server(ending) if ending == REBALANCED => "rebalanced",
+        Cause::Server(ending) if ending == MOVING => "broker_moved",
         Cause::Server(ending) => match ending.reason {
             ReasonCode::SESSION_TAKEN_OVER => "taken_over",
             ReasonCode::KEEP_ALIVE_TIMEOUT => "keep_alive_timeout",

@@ -82,6 +82,8 @@ impl Turns {
                 });
             }
             Mail::Recheck { broker } => shared.step(Input::Recheck { broker }),
+            Mail::Pause(broker) => shared.step(Input::Pause(broker)),
+            Mail::HasPrograms { broker, answer } => answer(shared.core.borrow().has_programs(broker)),
             Mail::Reconfigured { broker, settings } => shared.step(Input::Reconfigured { broker, settings }),
             Mail::CloseAll { reason } => shared.step(Input::CloseAll { reason }),
             Mail::Redirect { most, answer } => {

@@ -127,6 +127,10 @@ impl Streams {
         urgency: Urgency,
         waiter: Waiter,
     ) -> Result<Ticket, ProposeError> {
+        // The broker has moved away. In another cell, the number of this incarnation means a different one.
+        if group.cell() != self.context.meta.cell() {
+            return Err(ProposeError::Unavailable);
+        }
         self.stream(group, incarnation).push(incarnation, proposal, urgency, waiter)
     }
 

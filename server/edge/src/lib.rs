@@ -7,6 +7,7 @@ pub mod listeners;
 pub mod local;
 pub mod logins;
 pub mod outbound;
+pub mod pauses;
 pub mod read_buffer;
 pub mod refusals;
 pub mod revocation_lists;

@@ -192,3 +192,13 @@ impl Numbered for ClientCount {
     const DEADLINE: Duration = PROMPT;
     type Response = usize;
 }
+
+/// Waits until the node has the metadata of this index. Its workers may have yet to act on it.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct AwaitMetadata(pub LogIndex);
+
+impl Numbered for AwaitMetadata {
+    const NUMBER: u8 = 75;
+    const DEADLINE: Duration = PROMPT;
+    type Response = ();
+}

@@ -20,7 +20,8 @@ impl World {
         if view.is_paused(broker) {
             return None;
         }
-        let services = machine.workers().into_iter().map(|it| it.services).rfind(|it| it.view().is_in_cell(broker))?;
+        let services =
+            machine.workers().into_iter().map(|it| it.services).rfind(|it| it.view().serves_broker(broker))?;
         (view.cell_of(broker) == CellId::CLUSTER || services.view().has_lease(machine.clock.now())).then_some(services)
     }
 

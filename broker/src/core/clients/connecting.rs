@@ -171,14 +171,30 @@ impl Clients {
         }
     }
 
-    /// The token is valid, but another cell serves the broker. Nothing is read or written here from now on.
-    pub fn pass(&mut self, key: ConnKey, admitted: Admitted) -> Option<Passed> {
-        let conn = self.conn_mut(key).filter(|conn| matches!(conn.phase, Phase::Authenticating(_)))?;
-        let Phase::Authenticating(connect) = mem::replace(&mut conn.phase, Phase::Closing) else { return None };
-        let (version, mut read) = (connect.version, BytesMut::new());
-        encode(&Packet::Connect(connect), version, &mut read).ok()?;
-        read.extend_from_slice(&mem::take(&mut conn.unread));
-        Some(Passed { admitted, from: conn.from, transport: conn.transport, is_local: false, read: read.freeze() })
+    /// What another worker needs to answer the connection's CONNECT.
+    pub fn passed(&self, key: ConnKey, admitted: Admitted) -> Option<Passed> {
+        let conn = self.conn(key)?;
+        let (connect, mut read) = (conn.connect()?, BytesMut::new());
+        encode(&Packet::Connect(Box::new(connect.clone())), connect.version, &mut read).ok()?;
+        read.extend_from_slice(&conn.unread);
+        Some(Passed {
+            admitted,
+            from: conn.from,
+            transport: conn.transport,
+            is_local: conn.is_local,
+            read: read.freeze(),
+        })
+    }
+
+    /// The authenticated clients of a broker that wait for their CONNACK.
+    pub fn connecting_to(&self, broker: BrokerId) -> Vec<(ConnKey, Admitted)> {
+        let waiting = self.table.iter().filter_map(|(_, conn)| match &conn.phase {
+            Phase::Queued(queued) => Some((conn.key, &queued.admitted)),
+            Phase::Claiming(claiming) => Some((conn.key, &claiming.admitted)),
+            Phase::Resuming(resuming) => Some((conn.key, resuming.client().admitted())),
+            Phase::Greeting(_) | Phase::Authenticating(_) | Phase::Active(_) | Phase::Closing => None,
+        });
+        waiting.filter(|(_, it)| it.broker == broker).map(|(key, it)| (key, it.clone())).collect()
     }
 
     /// The token is valid. Returns the nonce for a claim on the client ID; `None` if no token was being checked.

@@ -199,8 +199,7 @@ impl Clients {
                 Phase::Greeting(_) | Phase::Authenticating(_) | Phase::Closing => return,
             };
             if admitted.broker == broker {
-                let own = &admitted.settings;
-                admitted.settings = if own.exempt { Arc::new(settings.with_exemptions(own)) } else { settings.clone() };
+                admitted.reconfigure(settings);
             }
         });
     }

@@ -106,6 +106,7 @@ struct Used {
 /// A program's message on its way to other workers and nodes.
 #[derive(Debug)]
 struct Awaiting {
+    broker: BrokerId,
     reason: ReasonCode,
     qos: QoS,
     /// When the program is told that the outcome is unknown.
@@ -287,6 +288,23 @@ impl HeldMessages {
         mem::take(&mut self.asked).into_values().chain(ready).collect()
     }
 
+    /// Takes the broker's messages, but not its wills.
+    pub fn take_messages_of(&mut self, broker: BrokerId) -> Vec<Asked> {
+        let mut taken = Vec::from_iter(std::iter::from_fn(|| self.next_ready(broker)).map(Asked::Message));
+        let own = self.asked.iter().filter(|(_, asked)| matches!(asked, Asked::Message(held) if held.broker == broker));
+        let tokens = Vec::from_iter(own.map(|(token, _)| *token));
+        taken.extend(tokens.into_iter().filter_map(|token| self.answered(token)));
+        taken
+    }
+
+    /// Whether a program waits for the outcome of a message to this broker.
+    pub fn has_programs(&self, broker: BrokerId) -> bool {
+        let is_one = |held: &Held| held.broker == broker && matches!(held.author, Author::Program { .. });
+        self.programs.values().any(|program| program.broker == broker)
+            || self.asked.values().any(|asked| matches!(asked, Asked::Message(held) if is_one(held)))
+            || self.ready.get(&broker).is_some_and(|ready| ready.messages.iter().any(is_one))
+    }
+
     /// Whether nothing waits.
     pub fn is_empty(&self) -> bool {
         self.used.is_empty()
@@ -308,7 +326,7 @@ impl HeldMessages {
     pub fn await_acceptance(
         &mut self,
         now: Moment,
-        ticket: u64,
+        (broker, ticket): (BrokerId, u64),
         (reason, qos): (ReasonCode, QoS),
         waiting: u16,
         needed: u16,
@@ -316,7 +334,7 @@ impl HeldMessages {
         if waiting == 0 {
             return Some(Effect::Published { ticket, reason });
         }
-        self.programs.insert(ticket, Awaiting { reason, qos, until: now + PUBLISH_TIMEOUT, waiting, needed });
+        self.programs.insert(ticket, Awaiting { broker, reason, qos, until: now + PUBLISH_TIMEOUT, waiting, needed });
         None
     }
 
@@ -350,11 +368,20 @@ impl HeldMessages {
 
     /// Tells programs that have waited too long that the outcome is unknown.
     pub fn end_overdue_programs(&mut self, now: Moment) {
+        self.end_programs(|program| program.until <= now);
+    }
+
+    /// The same for all programs whose messages to this broker are on their way.
+    pub fn end_programs_of(&mut self, broker: BrokerId) {
+        self.end_programs(|program| program.broker == broker);
+    }
+
+    fn end_programs(&mut self, ends: impl Fn(&Awaiting) -> bool) {
         let Self { programs, settled, .. } = self;
         programs.retain(|&ticket, program| {
-            let late = program.until <= now;
-            settled.extend(late.then_some(Effect::Published { ticket, reason: ReasonCode::UNSPECIFIED_ERROR }));
-            !late
+            let is_over = ends(program);
+            settled.extend(is_over.then_some(Effect::Published { ticket, reason: ReasonCode::UNSPECIFIED_ERROR }));
+            !is_over
         });
     }
 

@@ -6,7 +6,7 @@ use rookery_base::ids::is_push_client_id;
 use super::{FULL, Held, INVALID, ProgramPublish};
 use crate::core::hook::{Asked, Author};
 use crate::core::publish::{encoded, publish_in};
-use crate::core::{Core, Effect, View};
+use crate::core::{Core, Effect, PAUSED, View};
 use crate::mqtt::codec::{QoS, ReasonCode};
 use crate::mqtt::session::hub::Forwarded;
 use crate::mqtt::session::stamp::Stamp;
@@ -53,6 +53,9 @@ impl Core {
         let Some(settings) = view.settings(broker) else {
             return Err(Ending::with(ReasonCode::NOT_AUTHORIZED, "there is no such broker"));
         };
+        if !view.serves_broker(broker) {
+            return Err(PAUSED);
+        }
         let message = publish_in(&publish.packet).ok_or(INVALID)?;
         if publish.packet.len() > settings.max_packet {
             return Err(Ending::with(ReasonCode::PACKET_TOO_LARGE, "the message is larger than the broker allows"));

@@ -117,7 +117,8 @@ impl Core {
                 self.clients.send_due_acks(conn);
             }
             Author::Program { ticket } => {
-                out.extend(self.held.await_acceptance(now, ticket, (reason, publish.qos), waiting, published.needed()));
+                let (program, outcome) = ((held.broker, ticket), (reason, publish.qos));
+                out.extend(self.held.await_acceptance(now, program, outcome, waiting, published.needed()));
             }
             Author::Client { ack: None, .. } => {}
         }

@@ -25,7 +25,7 @@ impl World {
     }
 
     /// Clients named by their numbers. Returns their connections, and the claims of those that did not have to wait.
-    fn storm(&mut self, broker: BrokerId, count: usize) -> (Vec<ConnKey>, Vec<ClaimRequest>) {
+    pub(super) fn storm(&mut self, broker: BrokerId, count: usize) -> (Vec<ConnKey>, Vec<ClaimRequest>) {
         let (conns, claims): (_, Vec<_>) = (0..count).map(|n| self.arrive(broker, &n.to_string())).unzip();
         (conns, claims.into_iter().flatten().collect())
     }

@@ -8,7 +8,7 @@ use super::*;
 
 const SHARD: GroupId = GroupId(3);
 
-fn watched(client: &str) -> Admitted {
+pub(super) fn watched(client: &str) -> Admitted {
     let rights = ["#".to_owned(), "$events/#".to_owned()];
     let acl = Arc::new(Acl::new(&rights, &rights, client).expect("an acl"));
     Admitted {

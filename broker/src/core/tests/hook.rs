@@ -14,7 +14,7 @@ fn hooked() -> Arc<Settings> {
 
 impl World {
     /// A client of a broker with a hook.
-    fn publisher(&mut self, version: Version, client: &str) -> ConnKey {
+    pub(super) fn publisher(&mut self, version: Version, client: &str) -> ConnKey {
         self.view.settings = hooked();
         let admitted = Admitted { settings: hooked(), ..Self::admitted(client) };
         let (conn, nonce) = self.claiming_as(admitted, Connect::new(version, client));
@@ -31,7 +31,7 @@ impl World {
     }
 
     /// The questions for the hook.
-    fn questions(&mut self) -> Vec<HookMessage> {
+    pub(super) fn questions(&mut self) -> Vec<HookMessage> {
         let asked = |effect| if let Effect::AskHook(messages) = effect { messages } else { Vec::new() };
         self.flush().into_iter().flat_map(asked).collect()
     }
@@ -139,7 +139,7 @@ fn the_hook_sees_a_will_first() {
     }
 }
 
-fn program(topic: &str, qos: QoS) -> ProgramPublish {
+pub(super) fn program(topic: &str, qos: QoS) -> ProgramPublish {
     let packet_id = (qos != QoS::AtMostOnce).then(|| id(1));
     let publish = Publish { topic: topic.into(), qos, packet_id, payload: "http".into(), ..Publish::default() };
     let mut packet = BytesMut::new();

@@ -108,7 +108,7 @@ fn ack(n: u16) -> Ack {
 }
 
 /// What a client has got since the last call. A message is its payload.
-fn got(w: &mut World, conn: ConnKey) -> Vec<String> {
+pub(super) fn got(w: &mut World, conn: ConnKey) -> Vec<String> {
     let brief = |packet| match packet {
         Packet::Publish(it) => format!("{}{}", String::from_utf8_lossy(&it.payload), if it.dup { " dup" } else { "" }),
         Packet::Connack(it) if it.reason.is_error() => format!("refused {:#x}", it.reason.value()),

@@ -76,6 +76,7 @@ impl Local {
         from: (SocketAddr, Transport),
         connect: Connect,
     ) -> Result<(Client, Connack), Refused> {
+        self.0.node.after_pause(by.broker).await?;
         let charge = self.0.node.charge(by.broker);
         let (worker, stream) = self.open(by, from)?;
         let mut client = Client::new(worker, stream, &charge);

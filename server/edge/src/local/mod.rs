@@ -64,6 +64,8 @@ pub trait Node: Send + Sync + 'static {
     fn still_admits(&self, by: &Admitted) -> bool;
     /// The worker for all that this client does. `None` if the node serves no clients now.
     fn worker(&self, broker: BrokerId, client: &ClientId) -> Option<Arc<Mailbox>>;
+    /// See [`crate::pauses::after_pause`].
+    fn after_pause(&self, broker: BrokerId) -> BoxFuture<'_, Result<(), Refused>>;
 
     /// What this node and the client's shard know of a client. `None` if the answer is incomplete.
     fn describe(&self, client: ClientKey) -> BoxFuture<'_, Option<ClientsFound>>;

@@ -1,21 +1,26 @@
 //! Publishes messages without a connection.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use rookery_base::limits::PROGRAM_PUBLISH_TIMEOUT;
-use rookery_broker::Mail;
-use rookery_broker::core::{Admitted, ProgramPublish};
+use rookery_broker::core::{Admitted, PAUSED, ProgramPublish};
 use rookery_broker::mqtt::codec::{
     EncodeError, MAX_PACKET, Packet, PacketId, Publish, QoS, ReasonCode, Sender, Version, decode_publish, encode, split,
 };
 use rookery_broker::mqtt::session::allow;
+use rookery_broker::{Mail, Mailbox};
 use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
 
 use super::{Local, Refused};
+use crate::pauses::{MAX_WAIT, STILL_PAUSED};
 
 /// Messages of one request that may wait for their acknowledgements.
 const AT_ONCE: usize = 256;
+/// The least delay before a message to a paused broker is repeated. Its home may know of the pause before this node does.
+const PAUSE_RETRY: Duration = Duration::from_millis(50);
 
 const NO_LONGER_VALID: &str = "the credential was revoked or has expired since the request began";
 
@@ -31,6 +36,10 @@ pub enum Published {
 }
 
 impl Published {
+    fn is_paused(&self) -> bool {
+        matches!(self, Self::Refused(refused) if refused.reason == PAUSED.reason)
+    }
+
     fn is_uncertain(&self) -> bool {
         match self {
             Self::Taken(_) => false,
@@ -78,39 +87,81 @@ impl Local {
     pub async fn publish_checked(&self, by: &Admitted, packets: &[Checked]) -> Vec<Published> {
         let mut outcomes = Vec::with_capacity(packets.len());
         for part in packets.chunks(AT_ONCE) {
-            // One worker takes all messages of a client, so their order holds.
-            let Some(worker) = self.0.node.worker(by.broker, &by.client) else {
-                outcomes.push(Published::Refused(Refused::busy("this node serves no clients at the moment")));
-                break;
-            };
-            // The body, or the earlier parts, may have taken long (P2).
-            if !self.0.node.still_admits(by) {
-                outcomes.push(Published::Refused(Refused::with(ReasonCode::BAD_CREDENTIALS, NO_LONGER_VALID)));
-                break;
-            }
-            let (mut mail, mut answers, mut too_fast) = (Vec::with_capacity(part.len()), Vec::new(), None);
-            for Checked(packet) in part {
-                if let Err(why) = self.0.pace.take(by, self.0.clock.now(), packet.len()) {
-                    too_fast = Some(Published::Refused(why));
+            let worker = match self.worker_for(by) {
+                Ok(worker) => worker,
+                Err(why) => {
+                    outcomes.push(Published::Refused(why));
                     break;
                 }
-                let (tell, told) = oneshot::channel();
-                mail.push(mail_for(by, packet.clone(), tell));
-                answers.push(told);
-            }
-            worker.post_all(mail);
-            let (first, mut patience) = (outcomes.len(), PROGRAM_PUBLISH_TIMEOUT);
-            for told in answers {
-                outcomes.push(outcome(told, &mut patience).await);
-            }
+            };
+            let pace = |packet: &Checked| self.0.pace.take(by, self.0.clock.now(), packet.bytes()).err();
+            let (allowed, too_fast) = part.iter().enumerate().find_map(|(at, it)| Some((at, pace(it)?))).unzip();
+            let (first, part) = (outcomes.len(), &part[..allowed.unwrap_or(part.len())]);
+            post(&worker, by, part, &mut outcomes).await;
+            let is_served = !outcomes[first..].iter().any(Published::is_paused)
+                || Box::pin(self.repeat_after_pause(by, part, &mut outcomes[first..])).await;
             // Each further part could take as long.
-            let uncertain = outcomes[first..].iter().any(Published::is_uncertain);
-            if uncertain || too_fast.is_some() {
-                outcomes.extend(too_fast);
+            if !is_served || too_fast.is_some() || outcomes[first..].iter().any(Published::is_uncertain) {
+                outcomes.extend(too_fast.map(Published::Refused));
                 break;
             }
         }
         outcomes
+    }
+
+    /// One worker takes all messages of a client, so their order holds.
+    fn worker_for(&self, by: &Admitted) -> Result<Arc<Mailbox>, Refused> {
+        let worker = self.worker(by.broker, &by.client)?;
+        // The body, the earlier parts or a pause may have taken long (P2).
+        if self.0.node.still_admits(by) {
+            Ok(worker)
+        } else {
+            Err(Refused::with(ReasonCode::BAD_CREDENTIALS, NO_LONGER_VALID))
+        }
+    }
+
+    /// Publishes the `packets` that a move has kept out, and updates their `outcomes`. `false` if it has to give up.
+    async fn repeat_after_pause(&self, by: &Admitted, packets: &[Checked], outcomes: &mut [Published]) -> bool {
+        let deadline = self.0.clock.now() + MAX_WAIT;
+        while outcomes.iter().any(Published::is_paused) {
+            let (rest, open): (Vec<_>, Vec<_>) =
+                packets.iter().cloned().zip(outcomes.iter_mut()).filter(|(_, it)| it.is_paused()).unzip();
+            let resumed = async {
+                sleep(PAUSE_RETRY).await;
+                self.0.node.after_pause(by.broker).await?;
+                self.worker_for(by)
+            };
+            match timeout(deadline.since(self.0.clock.now()), resumed)
+                .await
+                .unwrap_or_else(|_| Err(STILL_PAUSED.into()))
+            {
+                Ok(worker) => {
+                    let mut new = Vec::new();
+                    post(&worker, by, &rest, &mut new).await;
+                    open.into_iter().zip(new).for_each(|(outcome, new)| *outcome = new);
+                }
+                Err(why) => {
+                    open.into_iter().for_each(|outcome| *outcome = Published::Refused(why.clone()));
+                    return false;
+                }
+            }
+        }
+        true
+    }
+}
+
+/// Appends an outcome for each packet.
+async fn post(worker: &Mailbox, by: &Admitted, packets: &[Checked], outcomes: &mut Vec<Published>) {
+    let (mut mail, mut answers) = (Vec::with_capacity(packets.len()), Vec::with_capacity(packets.len()));
+    for Checked(packet) in packets {
+        let (tell, told) = oneshot::channel();
+        mail.push(mail_for(by, packet.clone(), tell));
+        answers.push(told);
+    }
+    worker.post_all(mail);
+    let mut patience = PROGRAM_PUBLISH_TIMEOUT;
+    for told in answers {
+        outcomes.push(outcome(told, &mut patience).await);
     }
 }
 
@@ -129,7 +180,7 @@ fn mail_for(by: &Admitted, packet: Bytes, tell: oneshot::Sender<ReasonCode>) -> 
 }
 
 async fn outcome(told: oneshot::Receiver<ReasonCode>, patience: &mut Duration) -> Published {
-    match tokio::time::timeout(*patience, told).await {
+    match timeout(*patience, told).await {
         Ok(Ok(reason)) if reason == ReasonCode::NOT_AUTHORIZED => {
             Published::Refused(Refused::with(reason, "the broker's hook has dropped the message"))
         }

@@ -192,6 +192,10 @@ impl Node for Fake {
         (!self.rests.load(Ordering::Relaxed)).then(|| self.mailbox.clone())
     }
 
+    fn after_pause(&self, _: BrokerId) -> BoxFuture<'_, Result<(), super::Refused>> {
+        Box::pin(async { Ok(()) })
+    }
+
     fn describe(&self, _: ClientKey) -> BoxFuture<'_, Option<ClientsFound>> {
         Box::pin(async { None })
     }

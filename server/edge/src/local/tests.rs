@@ -337,3 +337,24 @@ async fn publishes_are_taken_together_up_to_another_packet_or_a_limit() {
         .map(|(most, bytes)| client.take_publishes(most, bytes).map(|taken| taken.len() / size));
     assert_eq!((counts, client.take()), ([Some(2), Some(2), Some(1), None], Some(Ok(Packet::Pingresp))));
 }
+
+#[tokio::test(start_paused = true)]
+async fn only_the_messages_that_a_pause_has_kept_out_are_repeated() {
+    let fake = Fake::new(Settings::default());
+    let (local, by) = (fake.local(), fake.client());
+    let all = ["1", "2", "3"].map(|payload| publish("own/a", payload)).to_vec();
+    let (done, paused) = (ReasonCode::SUCCESS, rookery_broker::core::PAUSED.reason);
+    let play = async {
+        for round in [&[("1", done), ("2", paused), ("3", paused)][..], &[("2", done), ("3", done)]] {
+            for ((message, answer), (payload, reason)) in fake.publishes().await.into_iter().zip(round) {
+                assert_eq!(message.payload, *payload);
+                answer(*reason);
+            }
+        }
+        std::future::pending::<()>().await;
+    };
+    tokio::select! {
+        outcomes = local.publish(&by, all) => assert_eq!(outcomes.unwrap(), vec![Published::Taken(done); 3]),
+        () = play => unreachable!(),
+    }
+}

@@ -82,13 +82,15 @@ impl Service {
         stream.close().await;
     }
 
-    /// The broker or the credential may be newer than this node's metadata (P1).
+    /// The broker, the credential (P1) or the end of a move may be newer than this node's metadata.
     async fn view_for(&self, opening: &Opening) -> Arc<State> {
         let Parts { metadata, clock, .. } = &*self.parts;
         let view = metadata.view();
         let is_known = || {
             let is_valid = |it: Passed| still_admits(&view, &it.admitted, clock.wall()).is_ok();
-            view.broker(opening.broker).is_some() && opening.passed(&view).is_none_or(is_valid)
+            view.broker(opening.broker).is_some()
+                && !view.is_paused(opening.broker)
+                && opening.passed(&view).is_none_or(is_valid)
         };
         if view.applied() >= opening.as_of || is_known() {
             return view;

@@ -1,6 +1,8 @@
 //! Passes connections and publishes on to the nodes of their broker's home. It takes the same mail as a worker.
+//! It also holds the new connections of a broker that a move has paused.
 
 mod connection;
+mod held;
 mod tunnels;
 
 use std::collections::BTreeMap;
@@ -9,7 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use rookery_base::limits::USUAL_PACKET_BYTES;
-use rookery_broker::core::{Passed, ProgramPublish};
+use rookery_broker::core::{PAUSED, Passed, ProgramPublish};
 use rookery_broker::mqtt::codec::ReasonCode;
 use rookery_broker::mqtt::session::Ending;
 use rookery_broker::transport::Incoming;
@@ -17,6 +19,7 @@ use rookery_broker::{Mail, Mailbox, Published};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
+use self::held::HeldConnections;
 use self::tunnels::{Tunnels, Unopened};
 use super::Parts;
 use super::wire::{Cargo, Opening};
@@ -35,6 +38,7 @@ pub struct Proxy {
 
 struct Running {
     tunnels: Arc<Tunnels>,
+    held: Arc<HeldConnections>,
     /// Those of connections return their number.
     tasks: JoinSet<Option<u64>>,
     /// Ends the connections, by their numbers.
@@ -43,7 +47,7 @@ struct Running {
 }
 
 impl Proxy {
-    /// How many connections it passes on now.
+    /// How many connections it passes on or holds now.
     pub fn connections(&self) -> usize {
         self.connections.load(Ordering::Relaxed)
     }
@@ -52,7 +56,7 @@ impl Proxy {
     pub async fn run(self: Arc<Self>, parts: Arc<Parts>) {
         let mut mail = Vec::new();
         let tunnels = Arc::new(Tunnels::new(parts));
-        let mut it = Running { tunnels, tasks: JoinSet::new(), ends: BTreeMap::new(), last: 0 };
+        let mut it = Running { tunnels, held: Arc::default(), tasks: JoinSet::new(), ends: BTreeMap::new(), last: 0 };
         loop {
             tokio::select! {
                 () = self.mailbox.collect(&mut mail) => if let Some(reason) = it.take(mail.drain(..)) {
@@ -101,8 +105,9 @@ impl Running {
         self.last += 1;
         let (number, tunnels, (end, ended)) = (self.last, self.tunnels.clone(), oneshot::channel());
         self.ends.insert(number, end);
+        let held = self.held.clone();
         let serve = async move {
-            connection::serve(&tunnels, incoming, passed, ended).await;
+            connection::serve(&tunnels, &held, incoming, passed, ended).await;
             Some(number)
         };
         self.tasks.spawn_on(serve, &self.tunnels.parts.threads);
@@ -121,6 +126,10 @@ async fn publish(tunnels: Arc<Tunnels>, mut rest: Publishes) -> Option<u64> {
     };
     loop {
         let ProgramPublish { broker, client, jti, .. } = rest.first()?.0.clone();
+        if tunnels.parts.metadata.view().is_paused(broker) {
+            rest.into_iter().for_each(|(_, answer)| answer(PAUSED.reason));
+            return None;
+        }
         let sums = rest.iter().scan(0, |sum, (it, _)| Some(std::mem::replace(sum, *sum + it.packet.len())));
         let count = sums.take_while(|before| *before < USUAL_PACKET_BYTES).count();
         let cargo = Cargo::Publishes(rest[..count].iter().map(|(it, _)| it.packet.clone()).collect());

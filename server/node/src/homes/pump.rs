@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt as _;
 use parking_lot::Mutex;
-use rookery_broker::core::OutBuffer;
+use rookery_broker::core::{OutBuffer, Settings, Watch};
 use rookery_broker::mqtt::codec::{MAX_PACKET, split};
 use rookery_broker::transport::{Incoming, Read};
 use tokio::io::AsyncWriteExt as _;
@@ -48,6 +48,20 @@ pub(super) fn whole_packets(bytes: &[u8]) -> usize {
 impl Socket {
     pub fn new(incoming: Box<Incoming>) -> Self {
         Self { incoming: Mutex::new(incoming), output: Mutex::default() }
+    }
+
+    pub fn into_incoming(self) -> Box<Incoming> {
+        self.incoming.into_inner()
+    }
+
+    /// Lets the kernel or WebSocket pings find a dead client, as a worker does. `keep_alive` is in seconds.
+    pub fn watch(&self, keep_alive: u16, settings: &Settings) {
+        let mut incoming = self.incoming.lock();
+        if let Watch::Socket(patience) = Watch::of(keep_alive > 0, settings) {
+            // Some containers have no such option, which is no reason to refuse the connection.
+            let _ = incoming.probe(patience);
+        }
+        incoming.start_pings(keep_alive);
     }
 
     /// Whether anything was written.

@@ -192,6 +192,11 @@ impl Stream {
         });
     }
 
+    /// Resolves when [`Stream::read`] would not wait.
+    pub async fn readable(&self) {
+        self.when(|state| (!state.received.is_empty() || state.end.is_some()).then_some(())).await;
+    }
+
     /// Resolves when nothing more comes. There may be bytes left to read.
     pub async fn ended(&self) -> End {
         self.when(|state| state.end).await

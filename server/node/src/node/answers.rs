@@ -57,6 +57,7 @@ pub fn handlers(admin: &Arc<Admin>) -> Handlers {
     table.add_numbered(cells, super::rebalance::count_clients);
     table.add_numbered(admin, await_serving);
     table.add_numbered(cells, await_applied);
+    table.add_numbered(cells, super::pauses::await_metadata);
     table.add_numbered(cells, copy_metadata);
     table.add_numbered(cells, copy_retained);
     table.add_numbered(cells, set_queue);

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use rookery_broker::Mail;
-use rookery_broker::core::View as _;
 use rookery_query::Query as _;
 use rookery_query::clients::join;
 use rookery_shard::ClaimKey;

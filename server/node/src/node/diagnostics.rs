@@ -6,7 +6,6 @@ use std::sync::Arc;
 use rookery_base::blocking::spawn_blocking;
 use rookery_base::ids::CellId;
 use rookery_base::text::Substring;
-use rookery_broker::core::View as _;
 use rookery_broker::{Mail, Mailbox};
 use rookery_edge::auth::{owner_of_user, owners_named};
 use rookery_metadata::State;

@@ -179,6 +179,7 @@ impl Node {
         let workers = workers.collect::<io::Result<Vec<_>>>().map_err(NodeError::Threads)?;
         let mut tasks = JoinSet::new();
         tasks.spawn_on(feeds.clone().run(forward.clone().heard_from_all()), &self.shard_threads.handle());
+        tasks.spawn(super::pauses::follow(view.clone(), services.clone()));
         tasks.spawn(follow::workers(view, forward.clone(), services.clone()));
         tasks.spawn(placement::keep_counting(services.cell, incarnation, self.metadata.clone(), forward.clone()));
         Ok(Running { services: services.clone(), workers, forward, accountant, swim: None, tasks })

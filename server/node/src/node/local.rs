@@ -12,7 +12,8 @@ use rookery_broker::core::{Admitted, AuthRequest, Principal, View as _};
 use rookery_broker::{Mailbox, Services as _};
 use rookery_edge::admission::settings_of;
 use rookery_edge::auth::Denied;
-use rookery_edge::local::{Local, Node};
+use rookery_edge::local::{Local, Node, Refused};
+use rookery_edge::pauses::after_pause;
 use rookery_metadata::ApiToken;
 use rookery_shard::worker_api::{ClientKey, ClientsAsked, ClientsFound};
 use tokio::sync::Semaphore;
@@ -89,6 +90,11 @@ impl Node for LocalNode {
 
     fn still_admits(&self, by: &Admitted) -> bool {
         self.cells.cluster().admits(by).is_ok()
+    }
+
+    fn after_pause(&self, broker: BrokerId) -> BoxFuture<'_, Result<(), Refused>> {
+        let views = self.cells.cluster().metadata.watch();
+        Box::pin(async move { after_pause(views, broker).await.map(drop).map_err(Refused::from) })
     }
 
     fn describe(&self, client: ClientKey) -> BoxFuture<'_, Option<ClientsFound>> {

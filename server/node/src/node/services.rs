@@ -80,6 +80,8 @@ pub struct NodeServices {
     incarnation: OnceLock<Incarnation>,
     /// The metadata index up to which the workers know of changes.
     told: watch::Sender<LogIndex>,
+    /// The same for the pauses of brokers, which they learn a little later.
+    pub(super) told_of_pauses: watch::Sender<LogIndex>,
 }
 
 /// What the incarnations of one cell have in common.
@@ -156,6 +158,7 @@ impl NodeServices {
             feeds: OnceLock::new(),
             incarnation: OnceLock::new(),
             told: watch::Sender::new(LogIndex(0)),
+            told_of_pauses: watch::Sender::new(LogIndex(0)),
             parts,
         })
     }
@@ -177,6 +180,11 @@ impl NodeServices {
     /// Whether they do, and the lease is held.
     pub fn serves(&self) -> bool {
         self.is_open() && self.has_lease(self.clock.now())
+    }
+
+    /// Whether the broker belongs to this cell.
+    pub fn is_in_cell(&self, broker: BrokerId) -> bool {
+        self.metadata.view().cell_of(broker) == self.cell
     }
 
     /// The incarnation under which the workers serve, once it has begun.
@@ -206,8 +214,10 @@ impl NodeServices {
 
     /// Waits until the workers respect the metadata of `index`. Never returns if they end before.
     pub async fn sync(&self, index: LogIndex) {
-        // The sender is part of `self`.
-        let _ = self.told.subscribe().wait_for(|told| *told >= index).await;
+        for told in [&self.told, &self.told_of_pauses] {
+            // The sender is part of `self`.
+            let _ = told.subscribe().wait_for(|told| *told >= index).await;
+        }
         // A worker reaches this mail only after all earlier mail.
         for mailbox in &self.mailboxes {
             let (done, seen) = oneshot::channel();
@@ -262,7 +272,8 @@ impl Services for NodeServices {
 
     fn pass(&self, incoming: Box<Incoming>, passed: Box<Passed>) {
         let Some(cells) = self.cells.upgrade() else { return };
-        let own = cells.worker(passed.admitted.broker, &passed.admitted.client);
+        let broker = passed.admitted.broker;
+        let own = cells.worker(broker, &passed.admitted.client).filter(|_| !self.metadata.view().is_paused(broker));
         own.as_ref().unwrap_or(&cells.proxy.mailbox).post(Mail::AdoptPassed { incoming, passed });
     }
 

@@ -1,17 +1,20 @@
 //! One client's connection at the proxy.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use rookery_broker::core::{Applicant, Attempt, Passed, Transport, Watch};
-use rookery_broker::mqtt::codec::{Connect, MAX_PACKET, Packet, ReasonCode, Sender, decode, encode, split};
+use rookery_broker::core::{Applicant, Attempt, Passed, Settings, Transport};
+use rookery_broker::mqtt::codec::{Connect, MAX_PACKET, Packet, ReasonCode, Sender, decode, encode, packet_len, split};
 use rookery_broker::mqtt::session::{Ending, Tolerance, connect};
 use rookery_broker::transport::Incoming;
+use rookery_broker::{Mail, Mailbox};
 use rookery_edge::refusals::{Kind, Refusal};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
-use super::tunnels::Tunnels;
+use super::held::HeldConnections;
+use super::tunnels::{Tunnels, Unopened};
 use crate::homes::pump::{Socket, whole_packets};
 use crate::homes::tunnel::{End, Stream};
 use crate::homes::wire::Opening;
@@ -27,12 +30,21 @@ const BROKEN: Ending = Ending::with(ReasonCode::SERVER_BUSY, "the connection to 
 const NO_LEASE: Ending = Ending::with(ReasonCode::USE_ANOTHER_SERVER, "this node has lost its lease");
 const NO_MEMORY: Ending = Ending::with(ReasonCode::QUOTA_EXCEEDED, "the broker has used up its memory on this node");
 
+/// Who answers a CONNECT.
+enum Server {
+    /// A node of the broker's home. The settings are the client's.
+    Home(Stream, Arc<Settings>),
+    /// A worker of this node, after a pause.
+    Worker(Arc<Mailbox>, Box<Passed>),
+}
+
 /// Serves a connection until it ends, or until `ended` brings a reason to end it.
 pub(super) async fn serve(
     tunnels: &Tunnels,
+    held: &HeldConnections,
     mut incoming: Box<Incoming>,
     passed: Box<Passed>,
-    ended: oneshot::Receiver<Ending>,
+    mut ended: oneshot::Receiver<Ending>,
 ) {
     let (connect, tolerance) = connect_in(&passed.read).unzip();
     let tolerance = if passed.is_local { None } else { tolerance };
@@ -40,24 +52,29 @@ pub(super) async fn serve(
     if incoming.attach().is_err() {
         return;
     }
-    let settings = &passed.admitted.settings;
-    if let Some(Watch::Socket(patience)) =
-        connect.as_ref().map(|it| Watch::of(connect::keep_alive(it, settings) > 0, settings))
-    {
-        // Some containers have no such option, which is no reason to refuse the connection.
-        let _ = incoming.probe(patience);
-    }
-    connect.iter().for_each(|it| incoming.start_pings(connect::keep_alive(it, settings)));
     let socket = Socket::new(incoming);
     let (from, broker, client) = (passed.from, Some(passed.admitted.broker), passed.admitted.client.clone());
     let note = |attempt, why: Ending| {
         let who = Applicant { from, server_name: None, broker, client: client.to_string() };
         tunnels.parts.workers.refused(Refusal::new(who, attempt, Kind::of(attempt, why.reason), why.what));
     };
-    let opening = Opening::of(*passed, tunnels.parts.metadata.view().applied());
-    let Ok(stream) = Box::pin(tunnels.open(opening)).await else {
-        note(Attempt::Connect, NO_HOME);
-        return close(tunnels, socket, (connect, transport), tolerance, Some(NO_HOME)).await;
+    let found = Box::pin(find_server(tunnels, held, &socket, passed, &mut ended)).await;
+    let stream = match found {
+        Ok(Server::Home(stream, settings)) => {
+            connect.iter().for_each(|it| socket.watch(connect::keep_alive(it, &settings), &settings));
+            stream
+        }
+        Ok(Server::Worker(worker, passed)) => {
+            let mut incoming = socket.into_incoming();
+            if incoming.park().is_ok() {
+                worker.post(Mail::AdoptPassed { incoming, passed });
+            }
+            return;
+        }
+        Err(ending) => {
+            ending.into_iter().for_each(|why| note(Attempt::Connect, why));
+            return close(tunnels, socket, (connect, transport), tolerance, ending).await;
+        }
     };
     let ending = tokio::select! {
         ending = copy(&socket, &stream) => ending.map(|it| if tunnels.parts.lease.may_serve() { it } else { NO_LEASE }),
@@ -67,6 +84,52 @@ pub(super) async fn serve(
         note(Attempt::Packet, NO_MEMORY);
     }
     tokio::join!(stream.close(), close(tunnels, socket, (connect, transport), tolerance, ending));
+}
+
+/// Follows the broker through a move. An error has the reason for the client, or `None` if the client has left.
+async fn find_server(
+    tunnels: &Tunnels,
+    held: &HeldConnections,
+    socket: &Socket,
+    mut passed: Box<Passed>,
+    ended: &mut oneshot::Receiver<Ending>,
+) -> Result<Server, Option<Ending>> {
+    let (parts, broker) = (&*tunnels.parts, passed.admitted.broker);
+    loop {
+        let view = parts.metadata.view();
+        if view.is_paused(broker) {
+            tokio::select! {
+                resumed = held.hold(parts, socket, &mut passed) => resumed?,
+                ending = &mut *ended => return Err(ending.ok()),
+            }
+            continue;
+        }
+        if let Some(worker) = parts.workers.worker(broker, &passed.admitted.client) {
+            return Ok(Server::Worker(worker, passed));
+        }
+        let stream = match tunnels.open(Opening::of(Passed::clone(&passed), view.applied())).await {
+            Ok(stream) => stream,
+            Err(Unopened::Refused) if parts.metadata.view().last_pause(broker) != view.last_pause(broker) => continue,
+            Err(Unopened::Refused | Unopened::NoAnswer) => return Err(Some(NO_HOME)),
+        };
+        // If the old home holds the CONNECT, it would later proxy the client itself, which is a detour. Packets after
+        // the CONNECT cannot be taken back.
+        let is_moving = view.move_of(broker).is_some_and(|it| it.phase.is_before_switch());
+        if is_moving && packet_len(&passed.read) == Some(passed.read.len()) {
+            let mut views = parts.metadata.watch();
+            let has_moved = async { views.wait_for(|now| now.cell_of(broker) != view.cell_of(broker)).await.is_ok() };
+            tokio::select! {
+                biased;
+                () = stream.readable() => {}
+                more = socket.read() => stream.write(more.unwrap_or_default()).await,
+                true = has_moved => {
+                    stream.close().await;
+                    continue;
+                }
+            }
+        }
+        return Ok(Server::Home(stream, passed.admitted.settings));
+    }
 }
 
 /// Returns what the proxy has to tell the client, if the home could not.

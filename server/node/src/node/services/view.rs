@@ -60,8 +60,9 @@ impl View for NodeServices {
         self.metadata.view().cluster_settings().closes_on_transient()
     }
 
-    fn is_in_cell(&self, broker: BrokerId) -> bool {
-        self.metadata.view().cell_of(broker) == self.cell
+    fn serves_broker(&self, broker: BrokerId) -> bool {
+        let state = self.metadata.view();
+        state.cell_of(broker) == self.cell && !state.is_paused(broker)
     }
 
     fn is_cut_off(&self, now: Moment) -> bool {
