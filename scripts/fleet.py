@@ -1,4 +1,4 @@
-"""A cluster and its clients, for bench-queues, bench-fleet, bench-links and bench-sinks."""
+"""A cluster and its clients, for bench-queues, bench-fleet, bench-links, bench-move and bench-sinks."""
 
 import asyncio
 import contextlib
@@ -27,10 +27,10 @@ class Refused(Exception):
 
 
 class Cluster(Dev):
-    """Three nodes, and the tokens of their clients."""
+    """Nodes, and the tokens of their clients."""
 
-    def __init__(self, stack: contextlib.ExitStack, program: str) -> None:
-        super().__init__(stack, program, 3)
+    def __init__(self, stack: contextlib.ExitStack, program: str, nodes: int = 3, *flags: str) -> None:
+        super().__init__(stack, program, nodes, *flags)
         self.tokens: dict[str, str] = {}
 
     def remove(self, node: int) -> None:
@@ -136,9 +136,9 @@ class Client:
         async with asyncio.timeout(PATIENCE_SECONDS):
             await self.reader.readexactly(4 * len(messages))
 
-    async def publish_all(self, messages: Iterator[tuple[str, int]]) -> None:
+    async def publish_all(self, messages: Iterator[tuple[str, int]], retain: bool = False) -> None:
         while window := [message for _, message in zip(range(WINDOW), messages)]:
-            await self.publish(window)
+            await self.publish(window, retain)
 
     async def subscribe(self, *filters: str, qos: int = 1) -> None:
         self.writer.write(packet(0x82, b"\0\1" + b"".join(text(it) + bytes([qos]) for it in filters)))

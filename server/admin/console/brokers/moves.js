@@ -37,7 +37,8 @@ export const moveNotice = (move) =>
 export function homeCell(broker) {
   const move = runningMove(broker);
   const state = move && [" ", badge(move.obstacle ? "warn" : "plain", "moving"), h("small", {}, progress(move))];
-  return [broker.home ?? "none", state];
+  const reason = broker.last_move?.cancelled_because;
+  return [broker.home ?? "none", state ?? (reason && h("small", {}, `Its last move stopped, because ${reason}.`))];
 }
 
 /** @param {Scope} scope @param {Broker} broker */
