@@ -240,7 +240,7 @@ async fn a_deletion_at_mosquitto_during_an_outage_is_not_undone() {
     // An uptime has whole seconds, so the server must be older than that when the values pass.
     let mut uptime = subscribed(client_of(at).await, "$SYS/broker/uptime").await;
     while ["0 seconds", "1 seconds"].contains(&next_message(&mut uptime).await.1.as_str()) {}
-    let mut here = subscribed(connect(&cluster, 1, &credentials(&cluster)[0]).await, "#").await;
+    let mut here = subscribed(connect(&cluster, 1, &credentials(&cluster)[0]).await, "+/gone").await;
     let mut there = client_of(at).await;
     for (link, version) in [("new", "5.0"), ("old", "3.1.1")] {
         let options = format!("--direction both --qos 1 --copy-retained --mqtt-version {version}");
