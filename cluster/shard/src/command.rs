@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     BackupEntry, Bounded, BrokerTerms, Cursor, FailedJobs, Import, NoteCommand, NoteOutcome, Numbered, PartitionTerms,
-    QueueLimits, Removal, Removed, SessionTerms, Settlement, StoredMessage, Trim,
+    QueueLimits, Removal, Removed, SessionTerms, Settlement, StoredMessage, TransferCommand, TransferOutcome, Trim,
 };
 use crate::worker_api::{Home, QueueState, SessionGrant, Subscription};
 
@@ -169,6 +169,8 @@ pub enum Command {
     Remove(Box<Removal>),
     /// Gives the queue of a session its own limits.
     SessionTerms(ClaimKey, SessionTerms),
+    /// Does a part of a broker's move.
+    Transfer(Box<TransferCommand>),
 }
 
 /// What a command did.
@@ -261,6 +263,8 @@ pub enum Outcome {
     },
     /// The answer to [`Command::Remove`].
     Removed(Removed),
+    /// The answer to [`Command::Transfer`].
+    Transfer(Box<TransferOutcome>),
 }
 
 /// What a connection needs to go on with a session whose queue is in the shard.
@@ -292,6 +296,8 @@ pub enum Refusal {
     EventsBehind,
     /// Another identity has a connection or a session with this client ID. Since level 13.
     OtherOwner,
+    /// The broker is in the pause of a move. Since level 14.
+    Moving,
 }
 
 /// What the driver on the leader should do at once. A lost effect costs time, never safety: revocations stay in

@@ -26,6 +26,7 @@ mod state;
 #[cfg(test)]
 mod tests;
 mod tick;
+mod transfer;
 pub mod worker_api;
 
 pub use backup::{BackupEntry, Cursor, Part, PinnedMessages, StoredMessage};
@@ -63,6 +64,7 @@ pub use sessions::bounds::{Bounded, ShardLimits, Tally};
 pub use sessions::totals::{SessionCount, SessionLimits, SessionUse};
 pub use snapshot::retention_of;
 pub use state::{Held, Revocation, ShardState, ShardView};
+pub use transfer::{Batch, DiffRequest, Gate, Inventory, Plan, StagedSize, TransferAction, TransferCommand, TransferOutcome};
 
 /// Takeovers of one client ID that may come at once before they are rate-limited (R5).
 pub const TAKEOVER_BURST: u32 = 50;

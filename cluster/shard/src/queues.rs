@@ -295,6 +295,7 @@ impl ShardState {
             to_come.push(key(queue.next())..first_of(id.saturating_add(1)));
         }
         to_come.push(first_of(if self.queues.is_restoring { 0 } else { self.last_epoch.0 + 1 })..Key::END);
+        self.retain_staged(&mut needed, &mut to_come);
         Retention::new(needed.into(), to_come)
     }
 }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::notes::Notes;
 use super::queues::Queues;
 use super::tick::Timer;
-use super::{ClaimKey, Claimant, Command, Effect, GONE_MEMORY, Outcome, Queue, SWEEP_STEP, Tally};
+use super::{ClaimKey, Claimant, Command, Effect, GONE_MEMORY, Outcome, Queue, Refusal, SWEEP_STEP, Tally};
 use crate::claims::events::{Events, Unpublished};
 use crate::claims::wills::DueWill;
 use crate::queues::filters::{FilterCounts, QueuedFilters};
@@ -20,6 +20,7 @@ use crate::queues::subscribers::Subscribers;
 use crate::sessions::durable::{Attached, Sessions};
 use crate::sessions::identities::Identities;
 use crate::sessions::restrictions::Restrictions;
+use crate::transfer::Transfers;
 use crate::worker_api::Owner;
 
 /// The state of one shard. Apply each committed command in log order.
@@ -51,7 +52,9 @@ pub struct ShardState {
     pub(super) identities: BTreeMap<BrokerId, Identities>,
     /// What features have stored with sessions and connections.
     pub(super) notes: Notes,
-    /// Their queues.
+    /// The brokers that move to or from this shard.
+    pub(super) transfers: Transfers,
+    /// The queues of sessions and shared subscriptions.
     pub(super) queues: Queues,
     /// Their subscriptions, by topic. Derived from `sessions`.
     pub(super) subscribers: Subscribers,
@@ -241,6 +244,7 @@ impl ShardState {
     /// Applies any committed command, and adds the messages that it brings to `queued`.
     pub(super) fn apply_queueing(&mut self, command: Command, queued: &mut Queued, out: &mut Vec<Effect>) -> Outcome {
         let outcome = match command {
+            _ if self.is_gated(&command) => Outcome::Refused(Refusal::Moving),
             Command::Claim { key, by, clean_start, session_expiry } => {
                 self.claim(key, Claim { by, clean_start, session_expiry, owner: None }, None, None, None, out)
             }
@@ -287,6 +291,7 @@ impl ShardState {
             Command::EndPartition(key) => self.end_partition(&key),
             Command::Note(command) => self.apply_to_notes(*command).unwrap_or_else(Outcome::Refused),
             Command::Remove(removal) => self.remove_messages(&removal),
+            Command::Transfer(command) => self.transfer(*command, queued).unwrap_or_else(Outcome::Refused),
         };
         self.sweep_step();
         outcome

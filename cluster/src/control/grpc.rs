@@ -184,7 +184,7 @@ pub(super) fn notice_to_wire(notice: &Notice) -> wire::Notice {
         NoticeKind::Revoked { epoch } => (Kind::Revoked, epoch),
         NoticeKind::Refused(Refusal::Superseded) => (Kind::Superseded, Epoch(0)),
         NoticeKind::Refused(Refusal::TooFast) => (Kind::TooFast, Epoch(0)),
-        NoticeKind::Refused(Refusal::Expired) => (Kind::Expired, Epoch(0)),
+        NoticeKind::Refused(Refusal::Expired | Refusal::Moving) => (Kind::Expired, Epoch(0)),
         NoticeKind::Refused(Refusal::QuotaExceeded | Refusal::EventsBehind | Refusal::OtherOwner) => {
             (Kind::Full, Epoch(0))
         }

@@ -6,7 +6,7 @@ use crate::sessions::durable::Attached;
 use crate::state::{Bucket, Claim, Held, Record, Revocation};
 use crate::worker_api::SessionGrant;
 use crate::{
-    ClaimKey, Claimant, Effect, Outcome, Refusal, ShardLimits, ShardState, TAKEOVER_BURST, TAKEOVER_REFILL_MILLIS, Will,
+    ClaimKey, Claimant, Effect, Gate, Outcome, Refusal, ShardLimits, ShardState, TAKEOVER_BURST, TAKEOVER_REFILL_MILLIS, Will,
 };
 
 impl ShardState {
@@ -31,6 +31,9 @@ impl ShardState {
         self.end_earlier_incarnations(by.incarnation, out);
         if let Some(standing) = self.standing(&key, by) {
             return standing;
+        }
+        if self.gate(key.broker) != Gate::Open {
+            return Outcome::Refused(Refusal::Moving);
         }
         if !self.has_room_for(&key, &claim, limits) {
             return Outcome::Refused(Refusal::QuotaExceeded);

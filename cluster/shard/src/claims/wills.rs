@@ -67,8 +67,10 @@ impl ShardState {
         while self.due.first().is_some_and(|(at, _)| *at <= self.time)
             && let Some((at, key)) = self.due.pop_first()
         {
-            if self.due_wills.get(&key).is_some_and(|will| will.at == at) {
-                self.fire_due(&key);
+            let Some(will) = self.due_wills.get(&key).filter(|will| will.at == at) else { continue };
+            match self.postponed(key.broker) {
+                Some(at) => self.put_due(&key, DueWill { at, ..will.clone() }),
+                None => self.fire_due(&key),
             }
         }
     }

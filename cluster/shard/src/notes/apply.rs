@@ -57,8 +57,7 @@ impl ShardState {
             NoteAction::Remove(ids) => {
                 for id in ids {
                     if self.note(id).is_some_and(|note| note.key.broker == broker && note.stage != Stage::Open) {
-                        let removed = self.notes.remove(id).as_ref().map_or(0, Note::bytes);
-                        self.count_memory(broker, 0, footprint::of_note(removed));
+                        self.remove_note(id);
                     }
                 }
             }
@@ -79,7 +78,13 @@ impl ShardState {
         self.notes.has_room(id, &note, room).then(|| self.put_note(id, note)).ok_or(Refusal::QuotaExceeded)
     }
 
-    fn put_note(&mut self, id: NoteId, note: Note) {
+    pub(crate) fn remove_note(&mut self, id: NoteId) {
+        if let Some(note) = self.notes.remove(id) {
+            self.count_memory(note.key.broker, 0, footprint::of_note(note.bytes()));
+        }
+    }
+
+    pub(crate) fn put_note(&mut self, id: NoteId, note: Note) {
         let replaced = self.note(id).map(Note::bytes);
         let is_new = replaced.is_none();
         self.count_memory(note.key.broker, footprint::of_note(note.bytes()), replaced.map_or(0, footprint::of_note));

@@ -11,7 +11,7 @@ use super::ceiling::ShardCeiling;
 use super::queue_limits::{Admission, Arrival, WhenFull};
 use super::queued::{Delivery, Queued, QueuedMessage, UNREAD};
 use crate::news::{Fate, Messages};
-use crate::{ClaimKey, Effect, Outcome, Queue, Refusal, ShardState};
+use crate::{ClaimKey, Effect, Gate, Outcome, Queue, Refusal, ShardState};
 
 /// The queues that get a message, and how.
 type Found = Vec<(QueueId, Delivery)>;
@@ -37,16 +37,19 @@ impl ShardState {
             self.change_limits(run.broker, run.limits);
             let ceiling = if self.has_work_queues() { head.ceilings.get(&run.broker) } else { None };
             let before = ceiling.map(|ceiling| (ceiling, self.queued_of(run.broker)));
+            let is_frozen = self.gate(run.broker) == Gate::Frozen;
             for item in &run.items[skipped as usize..] {
                 if out.is_full() {
                     break;
                 }
                 match item {
+                    // Its publisher is gone, and has no acknowledgement.
+                    Item::Publish(_) if is_frozen => {}
                     Item::Publish(publish) => {
                         self.find_receivers(run.broker, publish, &mut found);
                         self.enqueue((run, head.at), ceiling, publish, &found, out);
                     }
-                    Item::Release(handshake) => self.queues.seen.release(run.broker, handshake),
+                    Item::Release(handshake) => self.queues.release(run.broker, handshake),
                     &Item::RetainedQueued { client, epoch, filter } => {
                         self.retained_queued(&ClaimKey { broker: run.broker, client: client.into() }, epoch, filter);
                     }
@@ -88,8 +91,13 @@ impl ShardState {
             delivery.qos = delivery.qos.min(publish.qos);
             delivery.qos > 0 || delivery.is_shared && self.queue(*queue).is_some_and(Queue::is_named)
         });
-        if let Some(Matching { once: Some(once), .. }) = publish.to.matching()
-            && !found.is_empty()
+        let Some(Matching { once: Some(once), .. }) = publish.to.matching() else { return };
+        if let Once::Handshake(handshake) = once
+            && let Some(have_it) = self.queues.had_before_move(broker, &handshake)
+        {
+            found.retain(|(queue, _)| !have_it.contains(*queue));
+        }
+        if !found.is_empty()
             && !self.queues.seen.is_new(broker, once)
         {
             found.clear();

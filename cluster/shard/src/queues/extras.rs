@@ -11,9 +11,10 @@ use serde::{Deserialize, Serialize};
 use super::Queues;
 use super::attempts::Attempts;
 use super::ceiling::Excess;
+use super::once::QueueIds;
 use super::partitions::PartitionOptions;
 use super::terms::BrokerTerms;
-use crate::{ClaimKey, ShardState};
+use crate::{ClaimKey, Handshake, ShardState};
 
 /// A drop after so many milliseconds without any counts as a first one again.
 const QUIET_MILLIS: u64 = 3_600_000;
@@ -54,6 +55,9 @@ pub(crate) struct BrokerExtras {
     pub has_refusing_session: bool,
     /// When one of them last dropped a message at a limit, and its owner.
     pub last_drop: Option<(UnixMillis, ClientId)>,
+    /// The handshakes that were open when the broker moved, each with the queues that have its message. The queues of this
+    /// shard may be from several shards, of which only some had committed it.
+    pub moved_handshakes: BTreeMap<Handshake, QueueIds>,
 }
 
 /// The tables of a snapshot.

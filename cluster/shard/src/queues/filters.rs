@@ -139,6 +139,7 @@ impl ShardState {
             let queued = session.subscriptions.iter().filter(|(filter, it)| is_queued(filter, Some(**it)));
             queued.for_each(|(filter, _)| count(key.broker, filter.clone(), Demand::Queue));
         }
+        self.for_staged_filters(|broker, filter| count(broker, filter, Demand::Queue));
         let with_members = self.queues.shared.iter().filter(|(_, shared)| !shared.members.is_empty());
         for key in with_members.map(|(key, _)| key).chain(self.queues.partitions.keys()) {
             count(key.broker, key.client.clone(), Demand::Queue);

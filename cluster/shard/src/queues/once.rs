@@ -1,16 +1,22 @@
 //! Remembers messages that may be published again, so that the shard queues each only once.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Bound;
 
-use rookery_base::ids::{BrokerId, Epoch, GroupId, SessionName};
+use rookery_base::ids::{BrokerId, Epoch, GroupId, QueueId, SessionName};
+use rookery_storage::messages::Ranges;
 use serde::{Deserialize, Serialize};
 
+use super::Queues;
 use super::append::{Handshake, Once};
 
 /// Open handshakes of one broker. Further messages are queued without being remembered.
 const HANDSHAKES: usize = 1 << 20;
 /// The wills of one broker and shard that are remembered. A leader has at most a quarter as many under way.
 const WILLS: usize = 4096;
+
+/// A set of queues.
+pub(crate) type QueueIds = Ranges<QueueId>;
 
 /// Only of brokers that have queues in the shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,23 +53,61 @@ impl Seen {
         }
     }
 
+    pub(crate) fn forget(&mut self, broker: BrokerId) {
+        self.0.remove(&broker);
+    }
+}
+
+impl Queues {
+    /// The queues that had the message of this handshake when their broker moved.
+    pub(crate) fn had_before_move(&self, broker: BrokerId, handshake: &Handshake) -> Option<&QueueIds> {
+        self.brokers.get(&broker)?.moved_handshakes.get(handshake)
+    }
+
     pub(crate) fn release(&mut self, broker: BrokerId, handshake: &Handshake) {
-        if let Some(seen) = self.0.get_mut(&broker) {
+        if let Some(seen) = self.seen.0.get_mut(&broker) {
             seen.handshakes.remove(handshake);
+        }
+        if let Some(extras) = self.brokers.get_mut(&broker) {
+            extras.moved_handshakes.remove(handshake);
         }
     }
 
     /// The sessions that have open handshakes. One may come several times.
     pub(crate) fn publishers(&self) -> impl Iterator<Item = SessionName> {
-        self.0.values().flat_map(|seen| seen.handshakes.iter().map(|handshake| handshake.session))
+        let moved = self.brokers.values().flat_map(|extras| extras.moved_handshakes.keys());
+        self.seen.0.values().flat_map(|seen| &seen.handshakes).chain(moved).map(|handshake| handshake.session)
     }
 
     /// These sessions have ended, so they release nothing any more.
-    pub(crate) fn end_sessions(&mut self, ended: &BTreeSet<SessionName>) {
-        self.0.values_mut().for_each(|seen| seen.handshakes.retain(|handshake| !ended.contains(&handshake.session)));
+    pub(crate) fn end_publishers(&mut self, ended: &BTreeSet<SessionName>) {
+        for seen in self.seen.0.values_mut() {
+            seen.handshakes.retain(|handshake| !ended.contains(&handshake.session));
+        }
+        for extras in self.brokers.values_mut() {
+            extras.moved_handshakes.retain(|handshake, _| !ended.contains(&handshake.session));
+        }
     }
 
-    pub(crate) fn forget(&mut self, broker: BrokerId) {
-        self.0.remove(&broker);
+    /// The broker's first open handshakes after `after`, each with the queues that must not get its message again.
+    pub(crate) fn open_handshakes(&self, broker: BrokerId, after: Option<Handshake>, most: usize) -> Vec<(Handshake, QueueIds)> {
+        let rest = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+        let mut found = BTreeMap::new();
+        if let Some(extras) = self.brokers.get(&broker) {
+            found.extend(extras.moved_handshakes.range(rest).take(most).map(|(it, ids)| (*it, ids.clone())));
+        }
+        if let Some(seen) = self.seen.0.get(&broker) {
+            let all = QueueIds::from_iter([QueueId(0)..QueueId(u64::MAX)]);
+            found.extend(seen.handshakes.range(rest).take(most).map(|it| (*it, all.clone())));
+        }
+        found.into_iter().take(most).collect()
+    }
+
+    /// The `arrived` queues have not got the messages of this shard's own handshakes. No queue has an ID above `last`.
+    pub(crate) fn exempt_from_handshakes(&mut self, broker: BrokerId, arrived: &QueueIds, last: Epoch) {
+        let Some(seen) = self.seen.0.get_mut(&broker) else { return };
+        let others = QueueIds::from_iter([QueueId(0)..QueueId(last.0 + 1)]).without(arrived);
+        let own = std::mem::take(&mut seen.handshakes).into_iter().map(|handshake| (handshake, others.clone()));
+        self.brokers.entry(broker).or_default().moved_handshakes.extend(own);
     }
 }

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use rookery_base::clock::UnixMillis;
-use rookery_base::ids::{GroupId, QueueId, is_link_client_id};
+use rookery_base::ids::{GroupId, QueueId, SessionId, SessionName, is_link_client_id};
 use rookery_storage::messages::Positions;
 use serde::{Deserialize, Serialize};
 
@@ -466,6 +466,22 @@ impl Queue {
             let last = assigned.entry(from).or_default();
             std::mem::replace(last, number.max(*last)) < number
         })
+    }
+
+    /// The shared queues that have assigned messages to the session.
+    pub(crate) fn assigners(&self) -> impl Iterator<Item = SessionName> {
+        let all = self.handshakes.iter().flat_map(|it| it.assigned.keys());
+        all.map(|&(shard, id)| SessionName { shard, id: SessionId(id.0) })
+    }
+
+    /// Gives them their new names, and forgets those that have none.
+    pub(crate) fn rename_assigners(&mut self, new_name: impl Fn(SessionName) -> Option<SessionName>) {
+        let Some(handshakes) = &mut self.handshakes else { return };
+        for ((shard, id), number) in std::mem::take(&mut handshakes.assigned) {
+            if let Some(new) = new_name(SessionName { shard, id: SessionId(id.0) }) {
+                handshakes.assigned.insert((new.shard, new.id.into()), number);
+            }
+        }
     }
 
     /// From now on, the shard does not know which QoS 2 packet identifiers the client still remembers.

@@ -173,10 +173,15 @@ impl Queued {
 
     /// Adds a message that is encoded already.
     pub(crate) fn add_stored(&mut self, key: Key, tag: u64, body: &[u8]) {
+        self.add_stored_for_all(body, &[(key, tag)]);
+    }
+
+    /// The same for a body that several messages have.
+    pub(crate) fn add_stored_for_all(&mut self, body: &[u8], messages: &[(Key, u64)]) {
         let (start, first) = (self.bodies.len(), self.messages.len());
         self.bodies.extend_from_slice(body);
-        self.messages.push((key, tag));
-        self.publishes.push((start..self.bodies.len(), first..first + 1));
+        self.messages.extend_from_slice(messages);
+        self.publishes.push((start..self.bodies.len(), first..self.messages.len()));
     }
 
     pub(crate) fn first_of(&self, queue: QueueId) -> Option<u64> {

@@ -13,7 +13,7 @@ use super::attempts::Attempts;
 use super::filters::Demand;
 use crate::news::{Fate, Messages};
 use crate::worker_api::Membership;
-use crate::{ClaimKey, Command, Outcome, Queued, Refusal, ShardState, StoredMessage};
+use crate::{ClaimKey, Command, Gate, Outcome, Queued, Refusal, ShardState, StoredMessage};
 
 /// The jobs of one broker whose attempts a shard stores. Only the leader knows those of further jobs.
 pub const ATTEMPTED_JOBS: usize = 1 << 16;
@@ -30,6 +30,13 @@ pub struct SharedQueue {
     pub assigned: BTreeMap<u64, Assignment>,
     /// The last of these numbers.
     pub last_assignment: u64,
+}
+
+impl SharedQueue {
+    /// The sessions of its members and assignments. One may come several times.
+    pub(crate) fn sessions(&self) -> impl Iterator<Item = SessionName> {
+        self.members.values().copied().chain(self.assigned.values().map(|assignment| assignment.to))
+    }
 }
 
 /// A message of a shared queue that goes into the queue of one member.
@@ -89,16 +96,16 @@ impl ShardState {
 
     /// The sessions, mostly of other shards, whose end this shard must be told. One may come several times.
     pub fn awaited_sessions(&self) -> impl Iterator<Item = SessionName> {
-        let of = |shared: &'_ SharedQueue| {
-            Vec::from_iter(shared.members.values().copied().chain(shared.assigned.values().map(|it| it.to)))
-        };
-        self.queues.shared.values().flat_map(of).chain(self.queues.seen.publishers())
+        self.queues.shared.values().flat_map(SharedQueue::sessions).chain(self.queues.publishers())
     }
 
     pub(crate) fn change_membership(&mut self, key: &ClaimKey, change: Membership) -> Outcome {
         let Membership { client, session, joins, has_others } = change;
         if !self.has_queues() {
             return Outcome::NoQueuesYet;
+        }
+        if self.gate(key.broker) == Gate::Frozen {
+            return Outcome::Refused(Refusal::Moving);
         }
         // A later session of a client has a higher ID, and the earlier one has ended.
         self.change_members(key, |members| {
@@ -192,7 +199,8 @@ impl ShardState {
         all.into_iter().for_each(|settlement| self.settle(settlement));
         for FailedJobs { queue, attempts, exhausted } in failed {
             self.store_attempts(queue, attempts);
-            if !exhausted.is_empty() {
+            // A move copies the two queues at different moments.
+            if !exhausted.is_empty() && self.gate_of_queue(queue) != Gate::Frozen {
                 self.move_messages(queue, &exhausted, queued);
             }
         }
@@ -240,16 +248,20 @@ impl ShardState {
 
     /// These sessions have ended.
     pub(crate) fn end_awaited(&mut self, ended: &BTreeSet<SessionName>) -> Outcome {
-        self.queues.seen.end_sessions(ended);
-        let is_affected = |shared: &SharedQueue| {
-            shared.members.values().chain(shared.assigned.values().map(|it| &it.to)).any(|name| ended.contains(name))
-        };
-        let affected = self.queues.shared.iter().filter(|(_, shared)| is_affected(shared));
+        self.queues.end_publishers(ended);
+        // During a move, a session that has left its shard may continue in another.
+        let affected = self.queues.shared.iter().filter(|(key, shared)| {
+            self.gate(key.broker) == Gate::Open && shared.sessions().any(|name| ended.contains(&name))
+        });
         for key in Vec::from_iter(affected.map(|(key, _)| key.clone())) {
-            self.change_members(&key, |members| members.retain(|_, session| !ended.contains(session)));
-            self.drop_assigned(&key, ended);
+            self.end_members(&key, ended);
         }
         Outcome::Done
+    }
+
+    pub(crate) fn end_members(&mut self, key: &ClaimKey, ended: &BTreeSet<SessionName>) {
+        self.change_members(key, |members| members.retain(|_, session| !ended.contains(session)));
+        self.drop_assigned(key, ended);
     }
 
     /// The members may have got these messages, so no other member may (MQTT-4.8.2-5).

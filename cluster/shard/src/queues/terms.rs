@@ -97,7 +97,8 @@ impl ShardState {
         Outcome::Done
     }
 
-    fn queues_of(&self, broker: BrokerId) -> Vec<QueueId> {
+    /// The queues of a broker, without the logs of its partitions.
+    pub(crate) fn queues_of(&self, broker: BrokerId) -> Vec<QueueId> {
         let first = ClaimKey { broker, client: "".into() };
         let sessions = self.sessions.range(&first..).take_while(|(key, _)| key.broker == broker);
         let shared = self.queues.shared.range(&first..).take_while(|(key, _)| key.broker == broker);

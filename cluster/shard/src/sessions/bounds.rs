@@ -165,9 +165,9 @@ impl ShardState {
         let delayed = self.due_wills.iter().chain(forestalled).map(|(key, will)| (key, &will.message));
         let wills = delayed.chain(self.firing.iter().map(|((key, _), message)| (key, message)));
         let wills = wills.map(|(key, message)| (key.broker, footprint::of_will(message.len())));
-        let sessions = self.sessions.iter().map(|(key, session)| (key.broker, session.memory(key)));
+        let sessions = self.sessions.iter().map(|(key, session)| (key.broker, session.memory(&key.client)));
         let mut sums = BTreeMap::<BrokerId, usize>::new();
-        for (broker, bytes) in wills.chain(sessions) {
+        for (broker, bytes) in wills.chain(sessions).chain(self.staged_memory()) {
             *sums.entry(broker).or_default() += bytes;
         }
         for (broker, bytes) in sums {

@@ -55,9 +55,9 @@ impl Session {
     }
 
     /// Its [`footprint`] with its filters.
-    pub(crate) fn memory(&self, key: &ClaimKey) -> usize {
+    pub(crate) fn memory(&self, client: &str) -> usize {
         let filters: usize = self.subscriptions.keys().map(|filter| footprint::of_filter(filter)).sum();
-        footprint::of_session(&key.client) + filters
+        footprint::of_session(client) + filters
     }
 
     /// The subscriptions after `after`, as many as fit into an answer.
@@ -213,7 +213,7 @@ impl ShardState {
         self.schedule_end(key, Some(self.time.saturating_add(left)));
     }
 
-    fn schedule_end(&mut self, key: &ClaimKey, ends: Option<u64>) {
+    pub(crate) fn schedule_end(&mut self, key: &ClaimKey, ends: Option<u64>) {
         let Some(session) = self.sessions.get_mut(key) else { return };
         // A served session has no expiry, but a snapshot may say otherwise. A second entry in `ending` would never be
         // removed.
@@ -236,7 +236,7 @@ impl ShardState {
         let Some(session) = self.sessions.remove(key) else { return };
         self.end_note(NoteId::Session(session.id), Stage::Ended, false);
         self.names.remove(&session.id);
-        self.count_memory(key.broker, 0, session.memory(key));
+        self.count_memory(key.broker, 0, session.memory(&key.client));
         self.unschedule(key, session.ends);
         let bytes = session.filter_bytes();
         self.recount(key.broker, |tally| {
@@ -267,7 +267,10 @@ impl ShardState {
         {
             left -= 1;
             if self.sessions.get(&key).is_some_and(|session| session.ends == Some(ends)) {
-                self.end_session(&key);
+                match self.postponed(key.broker) {
+                    Some(later) => self.schedule_end(&key, Some(later)),
+                    None => self.end_session(&key),
+                }
             }
         }
     }

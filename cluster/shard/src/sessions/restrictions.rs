@@ -20,7 +20,7 @@ use crate::{ClaimKey, Claimant, Outcome, Refusal, ShardLimits, ShardState, footp
 pub(crate) struct Restrictions(BTreeMap<QueueId, Restriction>);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Restriction {
+pub(crate) struct Restriction {
     rights: ReadRights,
     is_suspended: bool,
 }
@@ -28,6 +28,10 @@ struct Restriction {
 impl Restrictions {
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    pub(crate) fn get(&self, queue: QueueId) -> Option<&Restriction> {
+        self.0.get(&queue)
     }
 
     /// Whether the queue may get messages with this topic.
@@ -91,7 +95,7 @@ impl ShardState {
         self.set_restriction(key, session, None);
     }
 
-    fn set_restriction(&mut self, key: &ClaimKey, session: SessionId, restriction: Option<Restriction>) {
+    pub(crate) fn set_restriction(&mut self, key: &ClaimKey, session: SessionId, restriction: Option<Restriction>) {
         let queue = session.into();
         if self.restrictions.0.get(&queue) == restriction.as_ref() {
             return;

@@ -54,7 +54,7 @@ impl From<Refusal> for ClaimRefusal {
             Refusal::Superseded | Refusal::Outdated => Self::Superseded,
             Refusal::OtherOwner => Self::OtherOwner,
             Refusal::TooFast => Self::TooFast,
-            Refusal::Expired => Self::Unavailable,
+            Refusal::Expired | Refusal::Moving => Self::Unavailable,
             Refusal::QuotaExceeded => Self::QuotaExceeded,
             Refusal::EventsBehind => Self::EventsBehind,
         }
