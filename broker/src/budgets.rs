@@ -111,6 +111,11 @@ impl Budgets {
         self.stored.lock().book(broker, before, now);
     }
 
+    /// Whether this node's replicas may store more for `broker`.
+    pub fn has_room_for_sessions(&self, broker: BrokerId) -> bool {
+        self.stored.lock().has_room(broker, None, 1)
+    }
+
     /// How full the budgets for unauthenticated connections, for clients and for sessions are.
     pub fn fills(&self) -> [Fill; 3] {
         let unauthenticated = self.unauthenticated.lock().fill();

@@ -17,6 +17,8 @@ use super::state::State;
 
 /// Moves that may copy or switch at one time. Each keeps a second copy of its broker.
 pub const MAX_MOVES: usize = 4;
+/// A move is cancelled after so many failed pauses, because each disconnects the clients.
+const MAX_PAUSES: u32 = 3;
 
 /// How far a move has come. New variants come last.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -165,8 +167,10 @@ pub(super) fn run(state: &mut State, cx: Cx, broker: BrokerId, change: &MoveChan
         MoveChange::Cancel => cancel_on_request(state, cx, broker)?,
         MoveChange::Advance(step) => advance(state, cx, at_step(state, broker, *step)?)?,
         MoveChange::Revert(step) => {
-            let moving = at_step(state, broker, *step)?;
+            let mut moving = at_step(state, broker, *step)?;
             if moving.phase == MovePhase::Pausing {
+                let reason = format!("the switch failed {MAX_PAUSES} times: {}", moving.progress.obstacle);
+                moving.cancelled = (moving.pauses >= MAX_PAUSES).then_some(reason);
                 enter(state, cx, moving, MovePhase::Reverting);
             }
         }

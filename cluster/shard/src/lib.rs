@@ -64,7 +64,9 @@ pub use sessions::bounds::{Bounded, ShardLimits, Tally};
 pub use sessions::totals::{SessionCount, SessionLimits, SessionUse};
 pub use snapshot::retention_of;
 pub use state::{Held, Revocation, ShardState, ShardView};
-pub use transfer::{Batch, DiffRequest, Gate, Inventory, Plan, StagedSize, TransferAction, TransferCommand, TransferOutcome};
+pub use transfer::{
+    Batch, DiffRequest, Gate, Inventory, Plan, StagedSize, TransferAction, TransferCommand, TransferOutcome,
+};
 
 /// Takeovers of one client ID that may come at once before they are rate-limited (R5).
 pub const TAKEOVER_BURST: u32 = 50;

@@ -96,9 +96,7 @@ impl Feeds {
     async fn leading(&self, backlog: &Backlog) -> Option<(GroupId, Replica)> {
         let config = &self.0.config;
         let shard = config.meta.group_of(backlog.key().broker, &backlog.key().client);
-        let replica = config.sources.replica(shard).filter(|_| config.consensus.status(shard).leads)?;
-        config.consensus.linearize(shard).await.ok()?;
-        Some((shard, replica))
+        Some((shard, self.read_as_leader(shard).await?))
     }
 
     /// `None` if this node does not lead the backlog's shard. The inner `None`: there is no such session or partition.

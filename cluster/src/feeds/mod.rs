@@ -26,6 +26,7 @@ mod service;
 mod source;
 #[cfg(test)]
 mod tests;
+mod transfer;
 mod wire;
 
 use std::collections::BTreeMap;
@@ -207,6 +208,14 @@ impl Feeds {
             .iter()
             .filter(|shard| consensus.status(**shard).leads)
             .filter_map(|shard| Some((*shard, sources.replica(*shard)?)))
+    }
+
+    /// This node's replica of a shard after a linearizable read, if it leads the shard.
+    async fn read_as_leader(&self, shard: GroupId) -> Option<Replica> {
+        let FeedsConfig { consensus, sources, .. } = &*self.0.config;
+        let replica = sources.replica(shard).filter(|_| consensus.status(shard).leads)?;
+        consensus.linearize(shard).await.ok()?;
+        Some(replica)
     }
 
     /// What all queues hold in the shards that this node leads.

@@ -165,6 +165,10 @@ impl Pressure {
         count(full_shards) + if large_brokers.is_empty() { 0 } else { count(low_shards) }
     }
 
+    pub(super) fn is_disk_low(&self, shard: GroupId) -> bool {
+        self.refusals.full_shards.contains(&shard) || self.refusals.low_shards.contains(&shard)
+    }
+
     /// Takes a shard's report of disks.
     pub(super) fn on_disks(&mut self, shard: GroupId, disks: Disks) {
         self.on_disk(shard, disks.replicas);

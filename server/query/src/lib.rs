@@ -16,6 +16,7 @@ pub mod requests;
 pub mod status;
 #[cfg(test)]
 mod tests;
+pub mod transfer;
 pub mod usage;
 
 use std::time::Duration;

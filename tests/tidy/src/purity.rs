@@ -18,6 +18,7 @@ const PURE: &[&str] = &[
     "base/src/quota/round_robin",
     "base/src/quota/window",
     "base/src/rate",
+    "base/src/slots",
     "base/src/small_map",
     "base/src/text",
     "base/src/topics",

@@ -6,7 +6,8 @@ use crate::sessions::durable::Attached;
 use crate::state::{Bucket, Claim, Held, Record, Revocation};
 use crate::worker_api::SessionGrant;
 use crate::{
-    ClaimKey, Claimant, Effect, Gate, Outcome, Refusal, ShardLimits, ShardState, TAKEOVER_BURST, TAKEOVER_REFILL_MILLIS, Will,
+    ClaimKey, Claimant, Effect, Gate, Outcome, Refusal, ShardLimits, ShardState, TAKEOVER_BURST,
+    TAKEOVER_REFILL_MILLIS, Will,
 };
 
 impl ShardState {

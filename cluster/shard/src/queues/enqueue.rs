@@ -97,9 +97,7 @@ impl ShardState {
         {
             found.retain(|(queue, _)| !have_it.contains(*queue));
         }
-        if !found.is_empty()
-            && !self.queues.seen.is_new(broker, once)
-        {
+        if !found.is_empty() && !self.queues.seen.is_new(broker, once) {
             found.clear();
         }
     }

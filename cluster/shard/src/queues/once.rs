@@ -90,7 +90,12 @@ impl Queues {
     }
 
     /// The broker's first open handshakes after `after`, each with the queues that must not get its message again.
-    pub(crate) fn open_handshakes(&self, broker: BrokerId, after: Option<Handshake>, most: usize) -> Vec<(Handshake, QueueIds)> {
+    pub(crate) fn open_handshakes(
+        &self,
+        broker: BrokerId,
+        after: Option<Handshake>,
+        most: usize,
+    ) -> Vec<(Handshake, QueueIds)> {
         let rest = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
         let mut found = BTreeMap::new();
         if let Some(extras) = self.brokers.get(&broker) {

@@ -82,7 +82,13 @@ impl ShardState {
     }
 
     /// Returns the queue at which to continue.
-    fn diff_queues(&self, request: &DiffRequest, from: QueueId, until: Option<u64>, plan: &mut Plan) -> Option<QueueId> {
+    fn diff_queues(
+        &self,
+        request: &DiffRequest,
+        from: QueueId,
+        until: Option<u64>,
+        plan: &mut Plan,
+    ) -> Option<QueueId> {
         let DiffRequest { broker, slots, inventory } = request;
         let mut staged = inventory.queues.iter().copied().peekable();
         let (mut bytes, mut encoded) = (0, Vec::new());

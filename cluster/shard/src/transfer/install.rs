@@ -59,7 +59,13 @@ impl ShardState {
         }
     }
 
-    fn install_queue(&mut self, key: &ClaimKey, id: QueueId, queue: Cow<'_, Queue>, extras: Option<Cow<'_, QueueExtras>>) {
+    fn install_queue(
+        &mut self,
+        key: &ClaimKey,
+        id: QueueId,
+        queue: Cow<'_, Queue>,
+        extras: Option<Cow<'_, QueueExtras>>,
+    ) {
         let mut queue = queue.into_owned();
         queue.owner = key.clone();
         if let Some(extras) = extras {
@@ -113,7 +119,8 @@ impl ShardState {
 
     fn install_partition(&mut self, key: &ClaimKey, source: GroupId, mut partition: NamedPartition, step: LogIndex) {
         for further in [&mut partition.log, &mut partition.options.dead_letters] {
-            if let Some((id, record)) = further.take().and_then(|origin| self.staging(key.broker, source).take(origin)) {
+            if let Some((id, record)) = further.take().and_then(|origin| self.staging(key.broker, source).take(origin))
+            {
                 self.install_queue(key, id, record.queue, record.extras);
                 *further = Some(id);
             }
@@ -128,7 +135,11 @@ impl ShardState {
     fn end_installation(&mut self, broker: BrokerId) {
         let transfer = self.transfers.entry(broker).or_default();
         let (staged, names) = (std::mem::take(&mut transfer.staged), std::mem::take(&mut transfer.names));
-        self.queues.exempt_from_handshakes(broker, &staged.values().map(|staging| staging.ids.clone()).collect(), self.last_epoch);
+        self.queues.exempt_from_handshakes(
+            broker,
+            &staged.values().map(|staging| staging.ids.clone()).collect(),
+            self.last_epoch,
+        );
         let extras = self.queues.brokers.entry(broker).or_default();
         for staging in staged.into_values() {
             extras.terms = staging.source.terms;

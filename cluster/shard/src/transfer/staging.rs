@@ -180,7 +180,14 @@ impl ShardState {
         Ok(staging.outcome(batch.next))
     }
 
-    pub(super) fn stage_record(&mut self, broker: BrokerId, source: GroupId, origin: QueueId, hash: [u8; 8], encoded: Bytes) {
+    pub(super) fn stage_record(
+        &mut self,
+        broker: BrokerId,
+        source: GroupId,
+        origin: QueueId,
+        hash: [u8; 8],
+        encoded: Bytes,
+    ) {
         let Some(record) = Record::decode(&encoded) else { return };
         // The new record counts first, so that a filter of both is not withdrawn in between.
         self.count_staged(broker, &record, true);

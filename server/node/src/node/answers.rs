@@ -22,10 +22,12 @@ use rookery_query::requests::{
     HookStatus, IngestBacklog, LogEnds, OfflineSessions, Refusals, RetainedPart, SetQueue,
 };
 use rookery_query::status::{IngestStatus, LinkStatus, NodeStatus, PushStatus};
+use rookery_query::transfer::DiffShard;
 use rookery_query::usage::CurrentUsage;
 use rookery_shard::Part;
 use rookery_shard::worker_api::ClientsAsked;
 use rookery_storage::messages::Amount;
+use rookery_storage::retained::Lag;
 
 use super::admin::Admin;
 use super::cells::Cells;
@@ -67,6 +69,9 @@ pub fn handlers(admin: &Arc<Admin>) -> Handlers {
     table.add_numbered(cells, async |cells, cell, FindBacklog(backlog)| {
         cells.get(cell)?.feeds.get()?.backlog_head(&backlog).await
     });
+    table.add_numbered(cells, async |cells, cell, DiffShard { shard, request, target_lag }| {
+        cells.get(cell)?.feeds.get()?.diff(shard, request, Lag(target_lag)).await
+    });
     table.add_numbered(cells, diagnostics::search);
     table.add_numbered(cells, diagnostics::tap);
     table.add_numbered(cells, diagnostics::find_skipped);
@@ -91,6 +96,7 @@ pub fn handlers(admin: &Arc<Admin>) -> Handlers {
     });
     table.add_numbered(cells, async |cells, _, SlowSubscribers(most)| clients::slow_subscribers(&cells, most).await);
     table.add_numbered(admin, send_back);
+    super::moves::retained::add_handlers(&mut table, cells);
     table
 }
 

@@ -27,6 +27,7 @@ mod load;
 mod local;
 mod migrate;
 mod monitoring;
+mod moves;
 mod pauses;
 mod peer_port;
 mod ports;

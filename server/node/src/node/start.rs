@@ -289,6 +289,7 @@ impl Node {
         tasks.spawn(drain::follow(admin.clone()));
         tasks.spawn(super::rebalance::run(admin.clone(), config.cluster.rebalance_rate));
         tasks.spawn(super::scheduled_backups::run(admin.clone(), config.clone()));
+        tasks.spawn(super::moves::run(admin.clone()));
         tasks.spawn(history::record(admin.clone()));
         tasks.spawn(usage::record(admin.clone()));
         tasks.spawn(sys_totals::collect(admin.clone()));

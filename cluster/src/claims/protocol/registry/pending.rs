@@ -205,7 +205,8 @@ impl Registry {
                 | Outcome::NoQueuesYet
                 | Outcome::Note(_)
                 | Outcome::Moves { .. }
-                | Outcome::Removed(_),
+                | Outcome::Removed(_)
+                | Outcome::Transfer(_),
             ) => {
                 return Vec::from_iter(self.propose_claim(by));
             }

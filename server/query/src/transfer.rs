@@ -1,0 +1,26 @@
+//! The query by which a move copies a shard.
+
+use std::time::Duration;
+
+use rookery_base::ids::GroupId;
+use rookery_shard::{Batch, DiffRequest};
+use serde::{Deserialize, Serialize};
+
+use crate::Numbered;
+
+/// Asks the leader of a source shard what its target lacks.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct DiffShard {
+    /// The source.
+    pub shard: GroupId,
+    /// The broker, and what the target has of it.
+    pub request: DiffRequest,
+    /// By how many milliseconds the time of the target's cell is behind the wall clocks.
+    pub target_lag: i64,
+}
+
+impl Numbered for DiffShard {
+    const NUMBER: u8 = 61;
+    const DEADLINE: Duration = Duration::from_secs(10);
+    type Response = Result<Batch, String>;
+}
