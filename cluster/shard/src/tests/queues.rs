@@ -11,6 +11,7 @@ mod pins;
 mod removals;
 mod restrictions;
 mod resuming;
+mod transfers;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
