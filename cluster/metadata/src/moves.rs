@@ -199,6 +199,11 @@ fn begin(state: &mut State, cx: Cx, id: BrokerId, to: Option<&BrokerHome>) -> Re
     if from.map(|it| (&it.region, it.survives_region)) == to.map(|it| (&it.region, it.survives_region)) {
         return Err(Refused::exists(format!("broker {name} is already there")));
     }
+    if state.hub(id).is_some() && to.is_some_and(|home| !home.survives_region) {
+        return Err(Refused::precondition(format!(
+            "broker {name} is a hub, so its home must survive the loss of the region: add --survive region"
+        )));
+    }
     if state.moves().filter(|it| it.phase.is_before_switch() || it.phase.is_paused()).count() >= MAX_MOVES {
         return Err(Refused::limit(format!("{MAX_MOVES} brokers are moving; wait until one of them has switched")));
     }

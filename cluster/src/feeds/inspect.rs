@@ -141,7 +141,7 @@ impl Feeds {
     pub fn clients(&self, asked: &ClientsAsked) -> Vec<ClientsFound> {
         let config = &self.0.config;
         let at = (config.own.node, config.clock.wall());
-        let answer = |replica: Replica| match asked {
+        let answer = |shard: GroupId, replica: Replica| match asked {
             ClientsAsked::List(wanted) => replica.read(|state| state.list_away(wanted, at)),
             ClientsAsked::LookUp(keys) => ClientsFound {
                 clients: replica.read(|state| keys.iter().filter_map(|key| state.look_up_session(key, at)).collect()),
@@ -181,11 +181,16 @@ impl Feeds {
                 ClientsFound { steps: steps.map(step).collect(), missed: missed as u64, ..<_>::default() }
             }
             ClientsAsked::Partitions(broker) => {
-                ClientsFound { partitions: named::see(config, &replica, Some(*broker)), ..<_>::default() }
+                ClientsFound { partitions: named::see(config, shard, &replica, Some(*broker)), ..<_>::default() }
             }
             ClientsAsked::Traffic(_) => ClientsFound::default(),
         };
-        self.answering().map(|(_, replica)| answer(replica)).collect()
+        let without_moved = |(shard, replica): (GroupId, Replica)| {
+            let mut found = answer(shard, replica);
+            found.clients.retain(|it| config.meta.group_of(it.key.0, &it.key.1) == shard);
+            found
+        };
+        self.answering().map(without_moved).collect()
     }
 
     /// The number of the broker's offline sessions in each shard for which [`Feeds::clients`] answers.

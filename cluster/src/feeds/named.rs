@@ -43,19 +43,26 @@ impl Feeds {
     pub async fn end_queue(&self, queue: &NamedQueue) -> bool {
         let config = &self.0.config;
         let end = async |key: ClaimKey| {
-            config.propose(config.meta.group_of(key.broker, &key.client), &Command::EndPartition(key)).await
+            let shard = config.meta.group_of(key.broker, &key.client);
+            let applied = config.consensus.propose(shard, Command::EndPartition(key).encode()).await;
+            applied.is_ok_and(|applied| !matches!(Outcome::decode(&applied.outcome), Ok(Outcome::Refused(_))))
         };
         join_all(keys_of(queue).map(end)).await.into_iter().all(|has_ended| has_ended)
     }
 
     /// The partitions of all brokers in the shards that this node leads.
     pub fn partitions(&self) -> Vec<SeenPartition> {
-        self.led().flat_map(|(_, replica)| see(&self.0.config, &replica, None)).collect()
+        self.led().flat_map(|(shard, replica)| see(&self.0.config, shard, &replica, None)).collect()
     }
 }
 
 /// The partitions that a replica has of one broker, or of all.
-pub(super) fn see(config: &FeedsConfig, replica: &Replica, broker: Option<BrokerId>) -> Vec<SeenPartition> {
+pub(super) fn see(
+    config: &FeedsConfig,
+    shard: GroupId,
+    replica: &Replica,
+    broker: Option<BrokerId>,
+) -> Vec<SeenPartition> {
     let now = config.host.time();
     let time_lag = config.host.lag();
     let see = |state: &ShardState, key: &ClaimKey| {
@@ -93,7 +100,9 @@ pub(super) fn see(config: &FeedsConfig, replica: &Replica, broker: Option<Broker
     };
     replica.read(|state| {
         let wanted = state.partitions().keys().filter(|key| broker.is_none_or(|broker| broker == key.broker));
-        wanted.filter_map(|key| see(state, key)).collect()
+        // A broker that has moved away leaves a copy for a moment.
+        let is_current = |key: &&ClaimKey| config.meta.group_of(key.broker, &key.client) == shard;
+        wanted.filter(is_current).filter_map(|key| see(state, key)).collect()
     })
 }
 

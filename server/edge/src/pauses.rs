@@ -26,3 +26,27 @@ pub async fn after_pause(mut views: watch::Receiver<Arc<State>>, broker: BrokerI
         Ok(Err(_)) | Err(_) => Err(STILL_PAUSED),
     }
 }
+
+/// Whether the broker was paused at any time from one view of this node to a later one. If not, its shards have neither
+/// frozen nor changed in between, because a move waits for each live node.
+pub fn was_paused(before: &State, after: &State, broker: BrokerId) -> bool {
+    before.is_paused(broker) || after.last_pause(broker) > before.last_pause(broker)
+}
+
+/// Runs `work`, which must be repeatable, until no pause has overlapped it.
+///
+/// # Errors
+/// See [`after_pause`].
+pub async fn between_pauses<F: Future>(
+    views: watch::Receiver<Arc<State>>,
+    broker: BrokerId,
+    work: impl Fn(Arc<State>) -> F,
+) -> Result<F::Output, Ending> {
+    loop {
+        let before = after_pause(views.clone(), broker).await?;
+        let result = work(before.clone()).await;
+        if !was_paused(&before, &views.borrow(), broker) {
+            return Ok(result);
+        }
+    }
+}

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use rookery_base::consensus::BoxFuture;
 use rookery_base::ids::{BrokerId, ClientId, SessionName};
-use rookery_broker::core::Addressees;
+use rookery_broker::core::{Addressees, PAUSED};
 use rookery_broker::mqtt::codec::ReasonCode;
 use rookery_broker::{Mail, Mailbox};
 use rookery_webpubsub::profile::{Scope, Selection};
@@ -48,6 +48,7 @@ async fn post(worker: &Mailbox, broker: BrokerId, to: &Addressees, packets: &[By
     let report = |answer| match answer {
         Ok(ReasonCode::SUCCESS) => Report::of(true),
         Ok(ReasonCode::QUOTA_EXCEEDED) => Report::failed("the queues of the hub, or a node's disk, are full"),
+        Ok(reason) if reason == PAUSED.reason => Report::failed(PAUSED.what),
         Ok(_) => Report::failed("the sessions of some clients cannot store the message now"),
         Err(_) => Report::failed(STOPPING),
     };

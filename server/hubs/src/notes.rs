@@ -15,6 +15,7 @@ use rookery_broker::core::MemoryBudget as _;
 use rookery_broker::mqtt::codec::{Connack, ReasonCode};
 use rookery_broker::mqtt::session::CLAIM;
 use rookery_edge::local::Refused;
+use rookery_edge::pauses::{STILL_PAUSED, after_pause};
 use rookery_shard::worker_api::Subscription;
 use rookery_shard::{
     Command, Edit, Keeper, Note, NoteAction, NoteCommand, NoteId, NoteOutcome, Outcome, Refusal, SessionChange,
@@ -113,10 +114,23 @@ impl Hubs {
                 ReasonCode::QUOTA_EXCEEDED,
                 "the hub has reached its limit of stored roles and state",
             )),
+            Outcome::Refused(Refusal::Moving) => Err(STILL_PAUSED.into()),
             Outcome::Refused(_) => {
                 Err(Refused::with(ReasonCode::SERVER_UNAVAILABLE, "the session has ended, or has a newer connection"))
             }
             outcome => Ok(outcome),
+        }
+    }
+
+    /// Repeats a `Leave` that a frozen shard refuses, because the move may be cancelled. A moved note has no keeper.
+    async fn propose_leave(&self, shard: GroupId, broker: BrokerId, leave: NoteAction) -> Option<Outcome> {
+        let mut failures = 0;
+        loop {
+            match self.propose(shard, broker, leave.clone()).await {
+                Some(Outcome::Refused(Refusal::Moving)) => sleep(PAUSES.fail(&mut failures)).await,
+                outcome => return outcome,
+            }
+            let _ = after_pause(self.parts.state.clone(), broker).await;
         }
     }
 }
@@ -192,7 +206,8 @@ impl OwnNote {
     /// Stores the last `edits`. From then on, the shard's leader sends `disconnected` once the session has ended.
     pub async fn leave(&self, edits: Vec<Edit>) {
         let leave = NoteAction::Leave { id: self.id, by: self.by, edits };
-        *self.has_left.lock() = Box::pin(self.hubs.propose(self.shard, self.member.broker, leave)).await.is_some();
+        *self.has_left.lock() =
+            Box::pin(self.hubs.propose_leave(self.shard, self.member.broker, leave)).await.is_some();
     }
 }
 
@@ -201,7 +216,7 @@ impl Drop for OwnNote {
         if !*self.has_left.get_mut() && !*self.hubs.stops.borrow() {
             let (hubs, shard, broker) = (self.hubs.clone(), self.shard, self.member.broker);
             let leave = NoteAction::Leave { id: self.id, by: self.by, edits: Vec::new() };
-            self.hubs.spawn(async move { drop(hubs.propose(shard, broker, leave).await) });
+            self.hubs.spawn(async move { drop(hubs.propose_leave(shard, broker, leave).await) });
         }
     }
 }

@@ -13,6 +13,7 @@ use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use rookery_base::ids::{BrokerId, ClientId, GroupId, NodeId, SessionId};
 use rookery_edge::local::Refused;
+use rookery_edge::pauses::between_pauses;
 use rookery_shard::{Among, Note, Noted};
 use rookery_webpubsub::names::topic_of;
 use rookery_webpubsub::profile::{Profile, Scope, Selection};
@@ -215,12 +216,8 @@ impl Hubs {
     /// A client's stored session, and its note.
     pub(super) async fn find_note(&self, broker: BrokerId, client: &str) -> Result<Option<(SessionId, Note)>, Refused> {
         let search = Search { which: Selection::of(Scope::Connection(client.to_owned())), wants: Wanted::Notes };
-        Ok(self
-            .finish_search(broker, &search, &[])
-            .await?
-            .into_values()
-            .flatten()
-            .find_map(|found| Some((found.id, *found.note?))))
+        let found = between_pauses(self.parts.state.clone(), broker, |_| self.finish_search(broker, &search, &[]));
+        Ok(found.await??.into_values().flatten().find_map(|found| Some((found.id, *found.note?))))
     }
 }
 

@@ -7,6 +7,7 @@ use futures_util::future::join_all;
 use rookery_base::consensus::BoxFuture;
 use rookery_base::ids::{BrokerId, ClientId, GroupId, NodeId, SessionId, SessionName};
 use rookery_broker::mqtt::codec::QoS;
+use rookery_edge::pauses::{STILL_PAUSED, after_pause, was_paused};
 use rookery_shard::{NoteAction, NoteOutcome, SessionChange, ShardLimits, Subscribing, UNREAD};
 use rookery_webpubsub::names::topic_of;
 use rookery_webpubsub::profile::{Scope, Selection};
@@ -64,7 +65,18 @@ impl Hubs {
         work.await.unwrap_or_else(|_| Report::failed(STOPPING))
     }
 
+    /// Sessions get new IDs in a move, so an order that overlaps its pause may miss some.
     async fn execute(&self, broker: BrokerId, order: Order) -> Report {
+        if let Ok(before) = after_pause(self.parts.state.clone(), broker).await {
+            let report = self.search_and_execute(broker, order).await;
+            if !was_paused(&before, &self.state(), broker) {
+                return report;
+            }
+        }
+        Report::failed(STILL_PAUSED.what)
+    }
+
+    async fn search_and_execute(&self, broker: BrokerId, order: Order) -> Report {
         let Some(search) = search_for(&order) else {
             return self.everywhere(broker, order).await;
         };
@@ -143,7 +155,10 @@ impl Hubs {
         in_task: &Change,
     ) -> Report {
         let action = NoteAction::Change(found.iter().map(|found| found.id).collect(), in_shard.clone());
-        let outcome = self.propose_soon(shard, broker, action).await.ok().and_then(about_notes);
+        let outcome = match self.propose_soon(shard, broker, action).await {
+            Ok(outcome) => about_notes(outcome),
+            Err(why) => return Report::failed(&why.what),
+        };
         let Some(NoteOutcome::Changed { sessions, is_over_limit, version }) = outcome else {
             return Report::failed(&unavailable().what);
         };

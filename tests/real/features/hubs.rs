@@ -2,7 +2,7 @@
 
 use std::process::Stdio;
 
-use crate::dev::DEADLINE;
+use crate::dev::{Cluster, DEADLINE};
 use tokio::process::Command;
 
 use crate::harness::{PROGRAM, script, three, tool};
@@ -10,10 +10,14 @@ use crate::harness::{PROGRAM, script, three, tool};
 #[tokio::test]
 #[ignore = "interop: needs Azure's SDKs"]
 async fn programs_for_azure_work_with_three_nodes() {
-    let cluster = three().await;
+    run_script(&*three().await, "azure/all.js").await;
+}
+
+/// Runs the tests in a script that uses `azure/support.js`.
+pub(super) async fn run_script(cluster: &Cluster, name: &str) {
     let token_file = cluster.folder().join(&cluster.info().api_token_file);
     let mut node = Command::new("node");
-    node.arg("--test-reporter=spec").arg(script("azure/all.js")).env("NODE_PATH", tool("node/node_modules"));
+    node.arg("--test-reporter=spec").arg(script(name)).env("NODE_PATH", tool("node/node_modules"));
     node.env("ROOKERY", PROGRAM).env("ROOKERY_PYTHON", tool("venv/bin/python"));
     node.env("ROOKERY_DEV", token_file.parent().expect("the folder of the cluster")).current_dir(cluster.folder());
     // Node.js writes straight to the test's output. If a test hangs, the last line shows how far the run got.

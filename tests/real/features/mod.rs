@@ -8,6 +8,7 @@ mod http;
 mod hubs;
 pub mod ingest;
 mod links;
+mod moves;
 mod push;
 mod queues;
 mod sinks;

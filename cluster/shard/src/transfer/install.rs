@@ -99,8 +99,10 @@ impl ShardState {
         if self.queue(id).and_then(Queue::extras).is_some_and(|it| it.when_full == Some(WhenFull::Refuse)) {
             self.queues.brokers.entry(key.broker).or_default().has_refusing_session = true;
         }
-        if let Some(note) = note {
-            self.put_note(NoteId::Session(id), note.into_owned());
+        if let Some(mut note) = note.map(Cow::into_owned) {
+            // A keeper that has yet to leave knows only the old ID, so the note would wait for it for ever.
+            note.lost_keepers = note.lost_keepers.saturating_add(note.keeper.take().is_some().into());
+            self.put_note(NoteId::Session(id), note);
         }
         if let Some(mut will) = will.map(Cow::into_owned) {
             // The epoch names the will, so it must be one of this shard.

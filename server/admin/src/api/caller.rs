@@ -8,6 +8,7 @@ use std::sync::Arc;
 use rookery_base::ids::{AccountId, BrokerId, NamespaceId, NodeId};
 use rookery_broker::core::Admitted;
 use rookery_edge::outbound::without_secrets;
+use rookery_edge::pauses::was_paused;
 use rookery_metadata::{ApiToken, Broker, Namespace, Origin, Role, Scope, State, TokenGrant, Within};
 use rookery_query::Query;
 use rookery_shard::worker_api::{ClientsAsked, ClientsFound};
@@ -166,6 +167,16 @@ impl Caller {
     /// The action is about this broker, so it need not wait for the homes of others.
     pub(crate) fn note_broker(&self, broker: BrokerId) {
         self.call.brokers.lock().insert(broker);
+    }
+
+    /// Fails if a move has paused a broker of this action since the call began. Its shards may have answered with an
+    /// outdated or incomplete copy.
+    pub(crate) fn check_unpaused(&self) -> ApiResult<()> {
+        let now = self.service().0.metadata.view();
+        if self.call.brokers.lock().iter().any(|broker| was_paused(&self.state, &now, *broker)) {
+            return Err(ApiError::unavailable("the broker is paused for a move, which usually takes a few seconds"));
+        }
+        Ok(())
     }
 
     /// The node with that name, or else with that number.

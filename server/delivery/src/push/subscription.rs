@@ -8,6 +8,7 @@ use std::time::Duration;
 use rookery_base::topics::Acl;
 use rookery_broker::core::{Admitted, Principal, Settings};
 use rookery_edge::local::{SESSION_EXPIRY, runner};
+use rookery_edge::pauses::after_pause;
 use rookery_metadata::{MAX_CLIENT_ID_BYTES, Push, State};
 
 use super::backlog::RETRY_DELAYS;
@@ -39,7 +40,7 @@ async fn serve(parts: &Arc<Parts>, push: &Push) -> Infallible {
     let is_chosen = |state: &State| runner(state, push.broker, push.id.0) == Some(parts.node);
     let mut views = parts.state.clone();
     loop {
-        if views.wait_for(|state| is_chosen(state)).await.is_err() {
+        if views.wait_for(|state| is_chosen(state) && !state.is_paused(push.broker)).await.is_err() {
             return std::future::pending().await;
         }
         let (listed, mut failures) = (parts.stats.list((push.broker, push.id)), 0_u32);
@@ -53,6 +54,8 @@ async fn serve(parts: &Arc<Parts>, push: &Push) -> Infallible {
             }
             listed.status.lock().progress.error = Some((parts.clock.wall(), why));
             tokio::time::sleep(RETRY_DELAYS.after(failures).min(RECONNECT_DELAY)).await;
+            // After a move, another node may be the chosen one.
+            let _ = after_pause(views.clone(), push.broker).await;
         }
     }
 }

@@ -6,6 +6,8 @@ use hyper::upgrade::OnUpgrade;
 use rookery_base::ids::SessionId;
 use rookery_broker::mqtt::codec::ReasonCode;
 use rookery_edge::local::Refused;
+use rookery_edge::pauses::{STILL_PAUSED, after_pause, was_paused};
+use rookery_metadata::State;
 use rookery_shard::Note;
 use rookery_webpubsub::events::Source;
 use rookery_webpubsub::frames::Encoding;
@@ -104,15 +106,22 @@ impl Connection {
         {
             return Ok(Box::new(|socket| _ = permit.send(Command::Attach(Box::new(socket)))));
         }
+        let before = after_pause(hubs.parts.state.clone(), broker).await.map_err(Refused::from)?;
         let (session, note) = hubs.find_note(broker, id).await?.ok_or_else(ended)?;
-        self.resume_from_note(session, &note).await
+        self.resume_from_note(session, &note, &before).await
     }
 
     fn order_to_yield(&self) -> Order {
         Order::Yield(self.source.connection.clone(), Successor::Recovers)
     }
 
-    async fn resume_from_note(mut self, session: SessionId, note: &Note) -> Result<Attach, Unrecovered> {
+    /// The note was read after the view `before`.
+    async fn resume_from_note(
+        mut self,
+        session: SessionId,
+        note: &Note,
+        before: &State,
+    ) -> Result<Attach, Unrecovered> {
         // The old task finishes its requests and stores their `ackId`s. If it is silent, the claim takes the session from it.
         if let Some(keeper) = note.keeper.map(|it| it.incarnation).filter(|it| !self.hubs.has_ended(*it)) {
             let report = self.hubs.at(keeper.node, note.key.broker, &self.order_to_yield()).await;
@@ -122,6 +131,11 @@ impl Connection {
         }
         self.pass.key = fields::key_in(note);
         let opened = self.open(false).await?;
+        // After a move, the same session has another ID.
+        if was_paused(before, &self.hubs.state(), note.key.broker) {
+            opened.client.disconnect().await;
+            return Err(Refused::from(STILL_PAUSED).into());
+        }
         if opened.claim.is_none_or(|claim| claim.session.id != session) {
             opened.client.end_session().await;
             return Err(ended());

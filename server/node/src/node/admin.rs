@@ -24,7 +24,8 @@ use rookery_cluster::leases::driver::Lease;
 use rookery_cluster::placement;
 use rookery_config::Config;
 use rookery_edge::listeners::Visits;
-use rookery_metadata::Metadata;
+use rookery_edge::pauses::between_pauses;
+use rookery_metadata::{Metadata, State};
 use rookery_net::SharedDistances;
 use rookery_net::membership::Member;
 use rookery_net::swim::Members;
@@ -203,11 +204,18 @@ impl ClusterView for Admin {
 
     fn set_queue(&self, queue: NamedQueue, as_of: LogIndex) -> BoxFuture<'_, bool> {
         Box::pin(async move {
-            match (self.metadata.view().cell_of(queue.broker), self.cells.cluster().feeds.get()) {
-                (CellId::CLUSTER, None) => false,
-                (CellId::CLUSTER, Some(feeds)) => feeds.set_queue(&queue, as_of).await,
-                (home, _) => self.queries.ask_any(home, SetQueue::new(queue, as_of)).await.is_some(),
-            }
+            let queue = &queue;
+            let set = |view: Arc<State>| async move {
+                // A partition that has moved ignores metadata from before the move.
+                let newest = view.queues_of(queue.broker).and_then(|all| all.iter().find(|it| it.id == queue.id));
+                let (queue, as_of) = newest.map_or((queue, as_of), |newest| (newest, view.applied()));
+                match (view.cell_of(queue.broker), self.cells.cluster().feeds.get()) {
+                    (CellId::CLUSTER, None) => false,
+                    (CellId::CLUSTER, Some(feeds)) => feeds.set_queue(queue, as_of).await,
+                    (home, _) => self.queries.ask_any(home, SetQueue::new(queue.clone(), as_of)).await.is_some(),
+                }
+            };
+            between_pauses(self.metadata.watch(), queue.broker, set).await == Ok(true)
         })
     }
 
@@ -215,7 +223,7 @@ impl ClusterView for Admin {
         Box::pin(async move {
             let cluster = self.cells.cluster();
             let Some(feeds) = cluster.feeds.get() else { return false };
-            feeds.end_queue(&queue).await
+            between_pauses(self.metadata.watch(), queue.broker, |_| feeds.end_queue(&queue)).await == Ok(true)
         })
     }
 

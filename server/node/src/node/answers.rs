@@ -78,7 +78,8 @@ pub fn handlers(admin: &Arc<Admin>) -> Handlers {
     table.add_numbered(admin, resources::read);
     table.add_numbered(cells, read_backlog);
     table.add_numbered(cells, async |cells, _, LargestShared(broker)| {
-        let queues = cells.running().filter_map(|cell| Some(cell.feeds.get()?.shared_backlogs(broker)));
+        let own = cells.running().filter(|cell| cell.is_in_cell(broker));
+        let queues = own.filter_map(|cell| Some(cell.feeds.get()?.shared_backlogs(broker)));
         Some(run_blocking(|| LargestShared::join(queues.flatten())))
     });
     table.add_numbered(cells, offline_sessions);

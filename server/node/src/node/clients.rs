@@ -7,7 +7,7 @@ use rookery_broker::Mail;
 use rookery_query::Query as _;
 use rookery_query::clients::join;
 use rookery_shard::ClaimKey;
-use rookery_shard::worker_api::{ClientsAsked, ClientsFound, KickedSession, TrafficAsked};
+use rookery_shard::worker_api::{ClientsAsked, ClientsFound, Kicked, KickedSession, TrafficAsked};
 use tokio::sync::oneshot;
 
 use super::cells::Cells;
@@ -28,6 +28,11 @@ async fn in_cell(services: &NodeServices, asked: ClientsAsked) -> Option<Clients
     if let ClientsAsked::Kick { client, session: true } = &asked
         && in_shards.iter().any(|found| found.kicked.session == KickedSession::Kept)
     {
+        // The claim could reach a shard that has yet to get the session.
+        if services.metadata.view().is_paused(client.0) {
+            let kicked = Kicked { disconnected: false, session: KickedSession::Refused };
+            return Some(ClientsFound { kicked, ..ClientsFound::default() });
+        }
         let (reply, replied) = oneshot::channel();
         let answer = Box::new(|found| drop(reply.send(found)));
         services.mailboxes().first()?.post(Mail::Evict { client: client.clone(), answer });

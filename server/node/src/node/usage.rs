@@ -18,7 +18,8 @@ use rookery_base::ids::{BrokerId, GroupId, RequestId};
 use rookery_base::level::Level;
 use rookery_base::rng::SharedRng;
 use rookery_broker::core::Traffic;
-use rookery_metadata::{CommandBody, Day, Metadata, Outcome, Usage, UsageOwner, UsageRow};
+use rookery_edge::pauses::was_paused;
+use rookery_metadata::{CommandBody, Day, Metadata, MovePhase, Outcome, Usage, UsageOwner, UsageRow};
 use rookery_query::Queries;
 use rookery_query::usage::NodeUsage;
 
@@ -115,6 +116,10 @@ impl UsageRecorder {
         let (view, day) = (self.metadata.view(), Day::of(self.clock.wall()));
         let brokers: Vec<_> = view.brokers().map(|broker| broker.id).collect();
         for (broker, usage) in queries.usage(&brokers).await.brokers {
+            // Nodes may have counted its sessions in both places, and the peak would stay for the day.
+            if was_paused(&view, &self.metadata.view(), broker) {
+                continue;
+            }
             let Some(account) = view.account_of(broker) else { continue };
             let recorded = view.usage_of(UsageOwner::Broker(broker)).and_then(|days| days.get(&day));
             self.meter.lock().sample(UsageRow { account, broker, day, usage }, recorded.copied().unwrap_or_default());
@@ -146,7 +151,14 @@ pub async fn record(admin: Arc<Admin>) {
 pub fn here(cells: &Cells, is_wanted: impl Fn(BrokerId) -> bool) -> NodeUsage {
     let clients = cells.cluster().usage.meter.lock().traffic().filter(|(broker, _)| is_wanted(*broker)).collect();
     let mut usage = NodeUsage { clients, ..NodeUsage::default() };
+    let view = cells.cluster().metadata.view();
     for cell in cells.running() {
+        // During a move, another cell has a copy. While it switches, other shards of the same cell may have one.
+        let is_copy = |broker| {
+            let moving = view.move_of(broker);
+            moving.is_some_and(|it| it.phase == MovePhase::Switching || view.cell_of(broker) != cell.cell)
+        };
+        let is_wanted = |broker| is_wanted(broker) && !is_copy(broker);
         for (broker, connections) in cell.quota.connections().into_iter().filter(|(broker, _)| is_wanted(*broker)) {
             usage.clients.entry(broker).or_default().connections += connections;
         }
@@ -157,7 +169,7 @@ pub fn here(cells: &Cells, is_wanted: impl Fn(BrokerId) -> bool) -> NodeUsage {
             retained.retained_messages += totals.messages as u64;
             retained.retained_bytes += totals.bytes as u64;
         }
-        usage.shards.extend(cell.feeds.get().into_iter().flat_map(|feeds| feeds.usage(&is_wanted)));
+        usage.shards.extend(cell.feeds.get().into_iter().flat_map(|feeds| feeds.usage(is_wanted)));
     }
     usage
 }

@@ -181,6 +181,10 @@ impl Registry {
                 return self.granted(now, key, by, epoch, Some(session));
             }
             Ok(Outcome::Refused(Refusal::OtherOwner)) => return self.await_other_owner(now, by),
+            // The shard knows of a pause before this node does. The worker will take the claim back, and hold its client.
+            Ok(Outcome::Refused(Refusal::Moving)) if self.pending_claim(by).is_some_and(|claim| claim.patient) => {
+                self.set_phase(by, Phase::Waiting(now + REPEAT));
+            }
             Ok(Outcome::Refused(why)) => {
                 self.stats.sessions_refused += u64::from(why == Refusal::QuotaExceeded);
                 return self.refuse(by, why.into());

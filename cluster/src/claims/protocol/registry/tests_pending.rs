@@ -75,6 +75,14 @@ fn a_claim_outwaits_the_release_of_another_owner_and_is_then_refused() {
     assert!(now.since(at(0)) > REST + crate::claims::protocol::stream::LINGER);
 }
 
+#[test]
+fn a_shard_that_is_closed_for_a_move_does_not_get_a_client_refused() {
+    let mut registry = claimed();
+    let moving = Ok(Outcome::Refused(Refusal::Moving));
+    assert_eq!(without_timers(registry.answered(at(0), Purpose::Claim(key(), by(1)), moving)), []);
+    assert!(proposes_claim(&without_timers(registry.on_timer(at(1000)))));
+}
+
 /// Claims 1 to `count` for as many client IDs, all made at 0.
 fn storm(count: u64) -> (Registry, impl Fn(&mut Registry, u64, u64)) {
     let key = |nonce| ClaimKey { client: format!("c{nonce}").into(), ..key() };

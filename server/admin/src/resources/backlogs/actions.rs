@@ -63,7 +63,7 @@ pub async fn list(call: Call, r: admin::ListBacklogRequest) -> ApiResult<admin::
             bytes: PAGE_BYTES - bytes,
             payload_bytes,
         };
-        for entry in ask(&caller, &parts[part], query).await.ok_or_else(|| no_leader(&owner))? {
+        for entry in ask(&caller, &parts[part], query).await.ok_or_else(|| no_reply(&caller, &owner))? {
             let position = entry.position;
             if reply.messages.len() == most {
                 reply.next = place(position).to_string();
@@ -110,7 +110,7 @@ pub async fn get(call: Call, r: admin::GetBacklogMessageRequest) -> ApiResult<Ba
         bytes: PAGE_BYTES,
         payload_bytes: if caller.is_viewer() { 0 } else { usize::MAX },
     };
-    match ask(&caller, &parts[place.part], query).await.ok_or_else(|| no_leader(&owner))?.pop() {
+    match ask(&caller, &parts[place.part], query).await.ok_or_else(|| no_reply(&caller, &owner))?.pop() {
         None => Err(ApiError::not_found(format!("{owner} has no message {place}: it may have been delivered"))),
         Some(SeenEntry { message: None, .. }) => {
             Err(ApiError::unavailable(format!("message {place} of {owner} cannot be read from the disk now")))
@@ -150,6 +150,7 @@ pub async fn retry(call: Call, r: admin::RetryDeadLettersRequest) -> ApiResult<a
         _ => return Err(ApiError::invalid("give either ids or end")),
     };
     let after = position_after(&r.after, &parts)?;
+    check_current(&caller, &owner, &parts, &selection).await?;
     caller.note_intent().await?;
     match owner {
         Owner::DeadLetters(_) => retry::jobs(&caller, &owner, &parts, selection).await,
@@ -162,7 +163,7 @@ async fn heads(caller: &Caller, owner: &Owner, parts: &[Backlog]) -> ApiResult<B
     let replies = join_all(parts.iter().map(|part| ask(caller, part, FindBacklog(part.clone())))).await;
     let mut heads = BTreeMap::new();
     for (part, reply) in replies.into_iter().enumerate() {
-        heads.extend(reply.ok_or_else(|| no_leader(owner))?.map(|head| (part, head)));
+        heads.extend(reply.ok_or_else(|| no_reply(caller, owner))?.map(|head| (part, head)));
     }
     if heads.is_empty() && matches!(owner, Owner::Client(_) | Owner::Shared(_)) {
         return Err(ApiError::not_found(format!(
@@ -172,8 +173,23 @@ async fn heads(caller: &Caller, owner: &Owner, parts: &[Backlog]) -> ApiResult<B
     Ok(heads)
 }
 
-pub(super) fn no_leader(owner: &Owner) -> ApiError {
-    ApiError::unavailable(format!("a shard with messages of {owner} has no leader that responds"))
+pub(super) fn no_reply(caller: &Caller, owner: &Owner) -> ApiError {
+    let no_leader = || ApiError::unavailable(format!("a shard with messages of {owner} has no leader that responds"));
+    caller.check_unpaused().err().unwrap_or_else(no_leader)
+}
+
+/// A move gives each queue a new ID. A selection from before it would match nothing, although its messages still wait.
+async fn check_current(caller: &Caller, owner: &Owner, parts: &[Backlog], selection: &Selection) -> ApiResult<()> {
+    let moved = selection.keys().filter(|(part, _)| caller.state.move_of(parts[*part].key().broker).is_some());
+    for &(part, queue) in Vec::from_iter(moved) {
+        let head = ask(caller, &parts[part], FindBacklog(parts[part].clone())).await;
+        if head.ok_or_else(|| no_reply(caller, owner))?.is_some_and(|head| head.queue != queue) {
+            return Err(ApiError::precondition(
+                "the IDs are from before a move of the broker, or from an earlier session: list the messages again",
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// `None` for the beginning.
@@ -226,6 +242,7 @@ async fn remove_selected(
     parts: &[Backlog],
     selection: Selection,
 ) -> ApiResult<RemoveFromBacklogReply> {
+    check_current(caller, owner, parts, &selection).await?;
     caller.note_intent().await?;
     let removals = selection.into_iter().map(|((part, queue), ranges)| {
         let removal = Removal { backlog: parts[part].clone(), queue, positions: ranges.into(), sizes: Vec::new() };
@@ -250,7 +267,8 @@ pub(super) async fn remove_from_part(
         if matches!(part, Backlog::Session(_)) {
             kick(caller, &part).await;
         }
-        let message = format!("{}; the messages may have been removed: repeat the request", no_leader(owner).message);
+        let message =
+            format!("{}; the messages may have been removed: repeat the request", no_reply(caller, owner).message);
         return Err(ApiError::new(ApiErrorKind::Unknown, message));
     };
     let mut disconnected = false;

@@ -59,7 +59,7 @@ impl Owner {
             ));
         }
         let session = |broker: BrokerId, client: ClientId| Backlog::Session(ClaimKey { broker, client });
-        Ok(match self {
+        let parts = match self {
             Self::Queue(name) => {
                 let keys = state.find_queue(broker, name)?.partition_keys();
                 keys.map(|client| Backlog::Jobs(ClaimKey { broker, client })).collect()
@@ -77,11 +77,13 @@ impl Owner {
                 if let Remote::Broker(other) = link.remote
                     && caller.covers_broker(other)
                 {
+                    caller.note_broker(other);
                     parts.push(session(other, link.client_id()));
                 }
                 parts
             }
-        })
+        };
+        caller.check_unpaused().map(|()| parts)
     }
 }
 
@@ -98,10 +100,11 @@ impl fmt::Display for Owner {
     }
 }
 
-/// The reply of the leader of a part's shard.
+/// The reply of the leader of a part's shard. `None` also if a move has paused the broker meanwhile.
 pub async fn ask<Q: Query>(caller: &Caller, part: &Backlog, query: Q) -> Option<Q::Reply> {
     let ClaimKey { broker, client } = part.key();
-    caller.queries.ask_leader(caller.state.group_of_client(*broker, client), query).await
+    let reply = caller.queries.ask_leader(caller.state.group_of_client(*broker, client), query).await;
+    reply.filter(|_| caller.check_unpaused().is_ok())
 }
 
 /// What the queue of a client's session has dropped at a limit. `None` also if the shard's leader does not reply.

@@ -10,7 +10,7 @@ use rookery_proto::admin::RetryDeadLettersReply as Reply;
 use rookery_query::backlogs::{ReadBacklog, RetryDeadLetters, SeenEntry, SeenMessage, SendBack};
 use rookery_shard::{Backlog, ClaimKey, Removal};
 
-use super::actions::{MAX_MESSAGES, PAGE_BYTES, Selection, no_leader, remove_from_part};
+use super::actions::{MAX_MESSAGES, PAGE_BYTES, Selection, no_reply, remove_from_part};
 use super::parts::{Owner, Place, ask};
 use crate::api::{ApiError, ApiErrorKind, ApiResult, Writer};
 
@@ -33,7 +33,8 @@ pub(super) async fn jobs(caller: &Writer, owner: &Owner, parts: &[Backlog], sele
     let mut reply = Reply::default();
     for retried in join_all(retries).await {
         let Some(retried) = retried else {
-            let message = format!("{}; some may have been sent back: repeat the request", no_leader(owner).message);
+            let message =
+                format!("{}; some may have been sent back: repeat the request", no_reply(caller, owner).message);
             return Err(ApiError::new(ApiErrorKind::Unknown, message));
         };
         reply.retried += retried.moved;
@@ -67,7 +68,7 @@ pub(super) async fn messages(
         let (messages, bytes) = (MAX_MESSAGES, PAGE_BYTES);
         let query =
             ReadBacklog { backlog: backlog.clone(), queue, positions, messages, bytes, payload_bytes: usize::MAX };
-        let mut page = ask(caller, &backlog, query).await.ok_or_else(|| no_leader(owner))?;
+        let mut page = ask(caller, &backlog, query).await.ok_or_else(|| no_reply(caller, owner))?;
         let Some(last) = page.last() else { continue };
         reply.next = Place { part, queue, position: last.position + 1 }.to_string();
         page.retain(|entry| ranges.iter().any(|range| range.contains(&entry.position)));
@@ -96,7 +97,10 @@ async fn send_back(caller: &Writer, backlog: &Backlog, page: Vec<SeenEntry>, rep
     for (session, (positions, letters)) in by_session {
         let Some(outcomes) = ask(caller, &Backlog::Session(session.clone()), SendBack { session, letters }).await
         else {
-            keep(reply, positions.len() as u64, "a shard has no leader that responds, so it may have arrived");
+            let why = caller
+                .check_unpaused()
+                .map_or_else(|it| it.message, |()| "a shard has no leader that responds".to_owned());
+            keep(reply, positions.len() as u64, &format!("{why}, so it may have arrived"));
             continue;
         };
         for (position, outcome) in positions.into_iter().zip(outcomes) {

@@ -103,6 +103,9 @@ pub async fn describe(call: Call, r: admin::DescribeClientRequest) -> ApiResult<
     let key: ClientKey = (caller.broker(&target)?.id, client.as_str().into());
     let described = caller.ask_nodes(ClientsAsked::Describe(key.clone()));
     let ((mut found, absent), drops) = tokio::join!(described, drops_of_session(&caller, key.0, key.1.clone()));
+    if found.clients.is_empty() {
+        caller.check_unpaused()?;
+    }
     let recent_users = Vec::from_iter(found.ended.iter().map(|ended| ended.user.as_str()));
     user_names::fill_in(&caller, &mut found.clients, &recent_users).await;
     let mut shown = match found.clients.into_iter().next() {
@@ -134,7 +137,11 @@ pub async fn kick(call: Call, r: admin::KickClientRequest) -> ApiResult<admin::K
     let details = format!("client {client}");
     let caller = call.audited(Access::USER, "disconnect client", |it| it.about_broker(&target).with(&details)).await?;
     let key = (caller.broker(&target)?.id, client.as_str().into());
+    caller.check_unpaused()?;
     let (found, absent) = caller.ask_nodes(ClientsAsked::Kick { client: key, session: r.session }).await;
+    if !found.kicked.disconnected && found.kicked.session != KickedSession::Ended {
+        caller.check_unpaused()?;
+    }
     match (found.kicked.disconnected, found.kicked.session) {
         (false, KickedSession::None) => Err(unknown(&client, &target, &absent)),
         (false, KickedSession::Kept) => Err(ApiError::precondition(format!(
