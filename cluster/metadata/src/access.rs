@@ -161,6 +161,11 @@ impl AccessPatch {
 }
 
 impl BrokerAccess {
+    /// Roughly the memory of its users and revocation lists.
+    pub(super) fn bytes(&self) -> usize {
+        self.user_bytes + self.revoked_count() * size_of::<u128>()
+    }
+
     /// Returns whether connected clients must be checked again.
     fn apply(&mut self, change: AccessChange, level: Level, now: UnixMillis) -> Result<bool, Refused> {
         self.changes = self.changes.saturating_add(1);
@@ -230,15 +235,25 @@ impl State {
 
 pub(super) fn run(state: &mut State, cx: Cx, broker: BrokerId, change: &AccessChange) -> Answer {
     let record = brokers::existing(state, broker)?.as_ref().clone();
-    let mut access = state.access.get(&broker).cloned().unwrap_or_default();
-    let restricts = access.apply(change.clone(), state.level, cx.at)?;
-    check_share(state, (broker, &access), &users::SHARED, |it| it.user_bytes)?;
-    check_share(state, (broker, &access), &revocation_lists::SHARED, BrokerAccess::revoked_count)?;
-    state.access.insert(broker, access);
-    if restricts {
+    if self::change(state, cx, broker, change)? {
         brokers::store(state, cx, record, true);
     }
     Ok(Outcome::Done)
+}
+
+/// Returns whether connected clients must be checked again.
+pub(super) fn change(state: &mut State, cx: Cx, broker: BrokerId, change: &AccessChange) -> Result<bool, Refused> {
+    let mut access = state.access.get(&broker).cloned().unwrap_or_default();
+    let restricts = access.apply(change.clone(), state.level, cx.at)?;
+    store(state, broker, access).map(|()| restricts)
+}
+
+/// Stores `access` if it is within the tenant's shares.
+pub(super) fn store(state: &mut State, broker: BrokerId, access: BrokerAccess) -> Result<(), Refused> {
+    check_share(state, (broker, &access), &users::SHARED, |it| it.user_bytes)?;
+    check_share(state, (broker, &access), &revocation_lists::SHARED, BrokerAccess::revoked_count)?;
+    state.access.insert(broker, access);
+    Ok(())
 }
 
 fn check_share(

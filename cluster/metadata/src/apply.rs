@@ -94,6 +94,7 @@ pub(super) fn run(state: &mut State, cx: Cx, body: &Body) -> Answer {
         Body::ChangeCeilings(scope, changes) => super::ceilings::change(state, cx, *scope, changes),
         Body::Home(change) => super::homes::run(state, cx, change),
         Body::Move(broker, change) => super::moves::run(state, cx, *broker, change),
+        Body::RestoreBroker(broker, step) => super::restores::run(state, cx, *broker, step),
         Body::Hub(change) => super::hubs::run(state, cx, change),
         Body::Link(change) => super::links::run(state, cx, change),
         Body::Queue(change) => super::queues::run(state, cx, change),

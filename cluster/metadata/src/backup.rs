@@ -34,7 +34,7 @@ use super::queues;
 use super::roles::{TokenGrant, is_covered};
 use super::sso::{self, SsoChange};
 use super::state::State;
-use super::stored::{self, Grant, NewStored, StoredKind, TextHash};
+use super::stored::{self, Grant, NewStored, Stored, StoredCredential, StoredKind, TextHash};
 use super::tokens::{self, ApiToken};
 use super::trust::{self, BrokerTrust};
 use super::usage::{self, UsageDays, UsageOwner};
@@ -97,6 +97,34 @@ pub enum Entry {
 }
 
 impl Entry {
+    /// The broker with which it is restored. The view of an ingest names none, but follows its ingest.
+    pub fn broker_mut(&mut self) -> Option<&mut BrokerId> {
+        match self {
+            Self::Broker(Broker { id: broker, .. })
+            | Self::Revoked { broker, .. }
+            | Self::Trust(BrokerTrust { broker, .. })
+            | Self::FormerNames(FormerNamesOf::Broker(broker, _))
+            | Self::Stored { grant: Grant { broker, .. }, .. }
+            | Self::Rules(RulesEntry::Hook(broker, _) | RulesEntry::Login(broker, _))
+            | Self::Push(Push { broker, .. })
+            | Self::Hub(Hub { broker, .. })
+            | Self::Queue(NamedQueue { broker, .. })
+            | Self::Link(Link { broker, .. })
+            | Self::Access(broker, _) => Some(broker),
+            Self::Ingest(IngestEntry::Record(ingest)) => Some(&mut ingest.broker),
+            Self::Ingest(IngestEntry::View(..))
+            | Self::FormerNames(FormerNamesOf::Namespace(..))
+            | Self::Account(_)
+            | Self::Namespace(_)
+            | Self::Token(_)
+            | Self::GrantedToken { .. }
+            | Self::Audited { .. }
+            | Self::Usage(..)
+            | Self::Ceilings(..)
+            | Self::Sso(_) => None,
+        }
+    }
+
     /// The secret headers in it, and their broker.
     pub fn headers_mut(&mut self) -> Option<(BrokerId, &mut SecretHeaders)> {
         match self {
@@ -196,14 +224,7 @@ impl State {
                 let next = (self.level >= Level::ACCESS_CONTROL).then_some(Cursor::Stored(None));
                 (part, last.map(|id| Cursor::Tokens(Some(id))).or(next))
             }
-            Cursor::Stored(after) => {
-                let (part, last) = self.stored.entries(after, STORED);
-                let entry = |(grant, credentials)| Entry::Stored { grant, credentials };
-                (
-                    part.into_iter().map(entry).collect(),
-                    Some(last.map_or(Cursor::Audit(0), |hash| Cursor::Stored(Some(hash)))),
-                )
-            }
+            Cursor::Stored(after) => stored_part(self.stored_after(after.as_ref())),
             Cursor::Audit(after) => {
                 let (mut part, mut last) = (Vec::new(), after);
                 for (number, record) in self.audit_after(after).take(PART) {
@@ -234,6 +255,32 @@ impl State {
                 (part.into_iter().map(|change| Entry::Access(broker, change)).collect(), next.map(Cursor::Access))
             }
         }
+    }
+
+    /// As [`State::entries`], with only one broker, its namespace and its account.
+    pub fn entries_of(&self, broker: &Broker, from: Cursor) -> (Vec<Entry>, Option<Cursor>) {
+        let id = broker.id;
+        if let Cursor::Stored(after) = from {
+            return stored_part(self.stored_of(id, after.as_ref()));
+        }
+        let alone = State {
+            level: self.level,
+            accounts: only(&self.accounts, self.account_of(id).unwrap_or_default()),
+            namespaces: only(&self.namespaces, broker.namespace),
+            brokers: only(&self.brokers, id),
+            revocations: only(&self.revocations, id),
+            access: only(&self.access, id),
+            pushes: self.pushes_of(id).map(|it| ((id, it.id), it.clone())).collect(),
+            links: self.links_of(id).map(|it| ((id, it.id), it.clone())).collect(),
+            ingests: self.ingests_of(id).map(|it| (it.id, it.clone())).collect(),
+            // These are looked up by broker.
+            retiring: self.retiring.clone(),
+            former_names: self.former_names.clone(),
+            hubs: self.hubs.clone(),
+            queues: self.queues.clone(),
+            ..State::default()
+        };
+        alone.entries(from)
     }
 
     /// The former names of the namespaces and brokers in `part`.
@@ -268,6 +315,16 @@ impl State {
         }
         (part, None)
     }
+}
+
+fn stored_part<'a>(from: impl Iterator<Item = (&'a TextHash, &'a StoredCredential)>) -> (Vec<Entry>, Option<Cursor>) {
+    let (part, last) = Stored::entries(from, STORED);
+    let entries = part.into_iter().map(|(grant, credentials)| Entry::Stored { grant, credentials });
+    (entries.collect(), Some(last.map_or(Cursor::Audit(0), |hash| Cursor::Stored(Some(hash)))))
+}
+
+fn only<K: Ord + Copy, V: Clone>(map: &OrdMap<K, V>, key: K) -> OrdMap<K, V> {
+    map.get(&key).map(|value| OrdMap::unit(key, value.clone())).unwrap_or_default()
 }
 
 fn broker_entry(broker: &Broker) -> Entry {

@@ -24,6 +24,7 @@ use super::keys::{self, Key, KeyState, NewKey};
 use super::limits::{BrokerLimits, Preset};
 use super::names::Name;
 use super::outcome::{Created, Outcome, Refused};
+use super::restores::Restored;
 use super::state::State;
 use super::{former_names, namespaces};
 
@@ -109,6 +110,8 @@ pub struct Broker {
     pub past_lifetime: Option<Option<u64>>,
     /// Its custom domains.
     pub domains: Vec<String>,
+    /// Set if it was restored into a running cluster.
+    pub restored: Option<Restored>,
 }
 
 impl Broker {
@@ -173,6 +176,7 @@ pub(super) fn create(
         restricted_at,
         past_lifetime: None,
         domains: Vec::new(),
+        restored: None,
     };
     super::ceilings::lower(state, &mut broker);
     state.index.brokers.insert(place, id);
@@ -235,7 +239,8 @@ fn replace(state: &mut State, cx: Cx, mut broker: Broker) -> Answer {
 }
 
 pub(super) fn delete(state: &mut State, cx: Cx, id: BrokerId) -> Answer {
-    let broker = existing(state, id)?.clone();
+    let broker = find(state, id)?.clone();
+    super::restores::forget(state, cx, &broker);
     for key in &broker.keys {
         keys::forget(state, &key.kid);
     }
@@ -329,7 +334,19 @@ pub(super) fn in_place(state: &mut State, id: BrokerId) -> Option<&mut Broker> {
     state.brokers.get_mut(&id).map(Arc::make_mut)
 }
 
+/// A broker that may be changed. A restore could overwrite or lose the change.
 pub(super) fn existing(state: &State, id: BrokerId) -> Result<&Arc<Broker>, Refused> {
+    let broker = find(state, id)?;
+    if state.is_restoring(id) {
+        return Err(Refused::precondition(format!(
+            "broker {} is being restored; if that was interrupted, repeat the restore or delete the broker",
+            broker.name
+        )));
+    }
+    Ok(broker)
+}
+
+fn find(state: &State, id: BrokerId) -> Result<&Arc<Broker>, Refused> {
     state.broker(id).ok_or_else(|| Refused::not_found(format!("there is no broker {id}")))
 }
 

@@ -32,6 +32,7 @@ use super::nodes::NodeCard;
 use super::pushes::PushChange;
 use super::queues::QueueChange;
 use super::released;
+use super::restores::RestoreStep;
 use super::stored::StoredChange;
 use super::tokens::Scope;
 use super::trust::TrustCommand;
@@ -258,6 +259,8 @@ pub enum CommandBody {
     Ca(CaChange),
     /// Moves a broker to another home.
     Move(BrokerId, MoveChange),
+    /// Restores one broker of a backup under this new ID.
+    RestoreBroker(BrokerId, RestoreStep),
 }
 
 impl CommandBody {
@@ -284,7 +287,7 @@ impl CommandBody {
             Self::Queue(change) => change.level(),
             Self::Access(..) => Level::IDENTITIES,
             Self::RecordUsage(_) | Self::ChangeCeilings(..) => Level::USAGE,
-            Self::Move(..) => Level::BROKER_MOVES,
+            Self::Move(..) | Self::RestoreBroker(..) => Level::BROKER_MOVES,
             Self::Link(change) => change.level(),
             Self::Maintenance(Maintenance::StopCounting(_) | Maintenance::CountAgain(_)) => {
                 Level::RETAINED_WITHOUT_DEAD

@@ -147,10 +147,7 @@ impl State {
 pub(super) fn run(state: &mut State, cx: Cx, change: &HubChange) -> Answer {
     match change {
         HubChange::Create { hub, namespace, name, keys, session_expiry } => {
-            let is_here = |other: &Arc<Hub>| state.broker(other.broker).is_some_and(|it| it.namespace == *namespace);
-            if state.hubs_named(&hub.name).any(is_here) {
-                return Err(Refused::exists(format!("the namespace has a hub {} already", hub.name)));
-            }
+            check_name(state, *namespace, &hub.name)?;
             if let Some(seconds) = *session_expiry {
                 state.check_ceilings(*namespace, &[("session_expiry_max_s".to_owned(), seconds.into())])?;
             }
@@ -190,6 +187,14 @@ pub(super) fn run(state: &mut State, cx: Cx, change: &HubChange) -> Answer {
             Ok(Outcome::Done)
         }
     }
+}
+
+pub(super) fn check_name(state: &State, namespace: NamespaceId, name: &str) -> Result<(), Refused> {
+    let is_here = |other: &Arc<Hub>| state.broker(other.broker).is_some_and(|it| it.namespace == namespace);
+    if state.hubs_named(name).any(is_here) {
+        return Err(Refused::exists(format!("the namespace has a hub {name} already")));
+    }
+    Ok(())
 }
 
 /// Changes a hub. Workers then check the connections of its broker again.

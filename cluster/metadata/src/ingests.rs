@@ -133,10 +133,7 @@ pub(super) fn run(state: &mut State, cx: Cx, change: &IngestChange) -> Answer {
             let (views, removed_views, created_on, modified_on) = (Vec::new(), Vec::new(), cx.at, cx.at);
             let ingest =
                 Ingest { id, broker, name, settings: *settings, views, removed_views, created_on, modified_on };
-            check_room(state, &ingest)?;
-            let held = state.ingests().map(|other| (state.namespace_holder(other.broker), 1));
-            SHARED.check_share(state, (state.namespace_holder(broker), 1), state.ingests.len(), held)?;
-            ingest.settings.check()?;
+            check_new(state, &ingest)?;
             add_key(state, &ingest, key)?;
             state.ingests.insert(id, Arc::new(ingest));
             Ok(Outcome::Done)
@@ -214,6 +211,13 @@ fn add_key(state: &mut State, ingest: &Ingest, key: NewIngestKey) -> Answer {
         client_prefix: None,
     };
     stored::issue(state, &grant, &[key.stored])
+}
+
+pub(super) fn check_new(state: &State, ingest: &Ingest) -> Result<(), Refused> {
+    check_room(state, ingest)?;
+    let held = state.ingests().map(|other| (state.namespace_holder(other.broker), 1));
+    SHARED.check_share(state, (state.namespace_holder(ingest.broker), 1), state.ingests.len(), held)?;
+    ingest.settings.check()
 }
 
 /// Checks that a new ingest has a broker, a free name and a place within the limits.

@@ -336,8 +336,7 @@ pub(super) fn run(state: &mut State, cx: Cx, change: &LinkChange) -> Answer {
             };
             check_rules(state.level, &link, &check_room(state, &link)?.settings.limits)?;
             check_rest(state, &link)?;
-            let held = state.links().map(|other| (state.namespace_holder(other.broker), 1));
-            SHARED.check_share(state, (state.namespace_holder(broker), 1), state.links.len(), held)?;
+            check_share(state, broker)?;
             store(state, link);
         }
         LinkChange::SetServer { broker, id, server } => {
@@ -389,6 +388,20 @@ pub(super) fn restore(state: &mut State, link: &Link) {
     if check_room(state, link).is_ok() {
         store(state, Link { paused: link.paused || link.server().is_some(), ..link.clone() });
     }
+}
+
+/// As [`restore`], in a cluster that has other tenants.
+pub(super) fn restore_checked(state: &mut State, link: &Link) -> Result<(), Refused> {
+    check_room(state, link)?;
+    check_share(state, link.broker)?;
+    check_options(state.level, link)?;
+    restore(state, link);
+    Ok(())
+}
+
+fn check_share(state: &State, broker: BrokerId) -> Result<(), Refused> {
+    let held = state.links().map(|other| (state.namespace_holder(other.broker), 1));
+    SHARED.check_share(state, (state.namespace_holder(broker), 1), state.links.len(), held)
 }
 
 /// The broker is deleted.

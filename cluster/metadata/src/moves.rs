@@ -40,12 +40,14 @@ pub enum MovePhase {
     Done,
     /// The broker has stayed.
     Cancelled,
+    /// Nobody serves. The broker is new, and gets its data from a backup. `Switching` follows.
+    Restoring,
 }
 
 impl MovePhase {
     /// Whether the broker's clients must wait.
     pub fn is_paused(self) -> bool {
-        matches!(self, Self::Pausing | Self::Reverting | Self::Switching)
+        matches!(self, Self::Pausing | Self::Reverting | Self::Switching | Self::Restoring)
     }
 
     /// Whether the move may still switch, or be cancelled.
@@ -104,6 +106,11 @@ pub struct BrokerMove {
 }
 
 impl BrokerMove {
+    /// Whether the data comes from a backup. Any other move changes the home.
+    pub fn is_restore(&self) -> bool {
+        self.from == self.to
+    }
+
     /// Whether the broker gets other workers, leases and stores of retained messages.
     pub fn changes_cell(&self) -> bool {
         self.source.cell() != self.target.cell()
@@ -151,6 +158,21 @@ impl State {
     /// always there. A node's copy with an earlier version may contain deleted messages.
     pub fn retained_version(&self, broker: BrokerId) -> LogIndex {
         self.retained_versions.get(&broker).copied().unwrap_or_default()
+    }
+
+    /// The state for a copy of a stopped node. It lacks the brokers that were being restored. A broker that was switching to
+    /// another cell has its old home, where its data is complete.
+    #[must_use]
+    pub fn without_unfinished_moves(&self) -> Self {
+        let mut state = self.clone();
+        super::restores::abort_all(&mut state, Cx { index: self.applied, at: UnixMillis(0) });
+        for moving in self.moves().filter(|it| it.phase == MovePhase::Switching && it.changes_cell()) {
+            state.moves.remove(&moving.broker);
+            if let Some(broker) = brokers::in_place(&mut state, moving.broker) {
+                broker.settings.home.clone_from(&moving.from);
+            }
+        }
+        state
     }
 
     /// The node that does the work of a move: a live one, in the target's region if possible.
@@ -204,7 +226,7 @@ fn begin(state: &mut State, cx: Cx, id: BrokerId, to: Option<&BrokerHome>) -> Re
             "broker {name} is a hub, so its home must survive the loss of the region: add --survive region"
         )));
     }
-    if state.moves().filter(|it| it.phase.is_before_switch() || it.phase.is_paused()).count() >= MAX_MOVES {
+    if state.moves().filter(|it| it.phase.is_before_switch() || it.phase == MovePhase::Switching).count() >= MAX_MOVES {
         return Err(Refused::limit(format!("{MAX_MOVES} brokers are moving; wait until one of them has switched")));
     }
     let is_involved =
@@ -217,6 +239,17 @@ fn begin(state: &mut State, cx: Cx, id: BrokerId, to: Option<&BrokerHome>) -> Re
         to.check()?;
         homes::prepare(state, cx, to)?;
     }
+    start(state, cx, id, (from, to), MovePhase::Copying);
+    Ok(())
+}
+
+fn start(
+    state: &mut State,
+    cx: Cx,
+    id: BrokerId,
+    (from, to): (Option<&BrokerHome>, Option<&BrokerHome>),
+    phase: MovePhase,
+) {
     let moving = BrokerMove {
         broker: id,
         id: cx.index,
@@ -224,7 +257,7 @@ fn begin(state: &mut State, cx: Cx, id: BrokerId, to: Option<&BrokerHome>) -> Re
         to: to.cloned(),
         source: state.shards_for(from),
         target: state.shards_for(to),
-        phase: MovePhase::Copying,
+        phase,
         step: cx.index,
         cancelled: None,
         pauses: 0,
@@ -232,8 +265,19 @@ fn begin(state: &mut State, cx: Cx, id: BrokerId, to: Option<&BrokerHome>) -> Re
         began: cx.at,
         phase_began: cx.at,
     };
-    enter(state, cx, moving, MovePhase::Copying);
-    Ok(())
+    enter(state, cx, moving, phase);
+}
+
+/// Pauses a new broker until [`finish_restore`].
+pub(super) fn begin_restore(state: &mut State, cx: Cx, broker: &Broker) {
+    let home = broker.settings.home.as_ref();
+    start(state, cx, broker.id, (home, home), MovePhase::Restoring);
+}
+
+pub(super) fn finish_restore(state: &mut State, cx: Cx, id: BrokerId) {
+    if let Some(moving) = state.move_of(id).map(|it| BrokerMove::clone(it)) {
+        enter(state, cx, moving, MovePhase::Switching);
+    }
 }
 
 fn advance(state: &mut State, cx: Cx, mut moving: BrokerMove) -> Result<(), Refused> {
@@ -257,7 +301,7 @@ fn advance(state: &mut State, cx: Cx, mut moving: BrokerMove) -> Result<(), Refu
         MovePhase::Switching => MovePhase::Cleaning,
         MovePhase::Cleaning => MovePhase::Done,
         MovePhase::Discarding => MovePhase::Cancelled,
-        MovePhase::Done | MovePhase::Cancelled => return Ok(()),
+        MovePhase::Done | MovePhase::Cancelled | MovePhase::Restoring => return Ok(()),
     };
     // After a failed pause, the obstacle says why it has failed.
     if next != MovePhase::Copying {

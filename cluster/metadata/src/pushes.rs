@@ -212,8 +212,7 @@ impl State {
     /// Why it cannot be created.
     pub fn check_new_push(&self, push: &Push) -> Result<(), Refused> {
         let limits = &check_room(self, push)?.settings.limits;
-        let held = self.pushes().map(|other| (self.namespace_holder(other.broker), 1));
-        SHARED.check_share(self, (self.namespace_holder(push.broker), 1), self.pushes.len(), held)?;
+        check_share(self, push)?;
         check_filter("a push subscription", &push.filter, limits)?;
         check_target(self, push, limits)?;
         check_options(self, push, None, limits)
@@ -269,6 +268,23 @@ pub(super) fn restore(state: &mut State, push: &Push) {
     if check_room(state, push).is_ok() {
         store(state, push.clone());
     }
+}
+
+/// As [`restore`], in a cluster that has other tenants.
+pub(super) fn restore_checked(state: &mut State, push: &Push) -> Result<(), Refused> {
+    let limits = &check_room(state, push)?.settings.limits;
+    check_share(state, push)?;
+    // The broker's limit may have been lowered since the queue got its size, so only the lanes are checked.
+    let mut checked = push.clone();
+    checked.target.options.queue_bytes = 0;
+    check_options(state, &checked, None, limits)?;
+    store(state, push.clone());
+    Ok(())
+}
+
+fn check_share(state: &State, push: &Push) -> Result<(), Refused> {
+    let held = state.pushes().map(|other| (state.namespace_holder(other.broker), 1));
+    SHARED.check_share(state, (state.namespace_holder(push.broker), 1), state.pushes.len(), held)
 }
 
 /// The broker is deleted.

@@ -150,8 +150,7 @@ pub(super) fn run(state: &mut State, cx: Cx, change: &QueueChange) -> Answer {
             };
             check_settings(&queue, check_room(state, &queue)?)?;
             check_retention(state, &queue)?;
-            let held = state.queues.iter().map(|(broker, all)| (state.namespace_holder(*broker), all.len()));
-            SHARED.check_share(state, (state.namespace_holder(broker), 1), state.queue_count(), held)?;
+            check_share(state, broker)?;
             edit(state, cx, broker, |all| all.push(queue));
         }
         QueueChange::Purge { broker, name } => {
@@ -181,6 +180,21 @@ pub(super) fn restore(state: &mut State, cx: Cx, queue: &NamedQueue) {
     if check_room(state, queue).is_ok() && (1..=MAX_PARTITIONS).contains(&queue.partitions) {
         edit(state, cx, queue.broker, |all| all.push(queue.clone()));
     }
+}
+
+/// As [`restore`], in a cluster that has other tenants.
+pub(super) fn restore_checked(state: &mut State, cx: Cx, queue: &NamedQueue) -> Result<(), Refused> {
+    check_room(state, queue)?;
+    check_share(state, queue.broker)?;
+    check_changeable(queue)?;
+    restore(state, cx, queue);
+    lower_retention(state, cx, queue.broker);
+    Ok(())
+}
+
+fn check_share(state: &State, broker: BrokerId) -> Result<(), Refused> {
+    let held = state.queues.iter().map(|(broker, all)| (state.namespace_holder(*broker), all.len()));
+    SHARED.check_share(state, (state.namespace_holder(broker), 1), state.queue_count(), held)
 }
 
 /// The ceiling on `queue_age_s` also bounds the retention for replays, seconds.

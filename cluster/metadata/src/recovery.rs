@@ -85,6 +85,9 @@ fn begin(
     }
     // A recovered shard may give its latest IDs and positions to other sessions and messages.
     super::moves::cancel(state, cx, |_| !sources.is_empty(), "shards were recovered");
+    if !sources.is_empty() {
+        super::restores::abort_all(state, cx);
+    }
     state.recovery.sources.retain(|_, source| !lost.contains(source));
     for (group, source) in sources {
         // A source that was chosen earlier may have begun already.

@@ -39,6 +39,7 @@ use super::placement::Placement;
 use super::pushes::Push;
 use super::recovery::Recovery;
 use super::requests::Requests;
+use super::restores::Restores;
 use super::revisions::Revision;
 use super::sso::Sso;
 use super::stored::Stored;
@@ -93,6 +94,7 @@ pub struct State {
     pub(super) pauses: OrdMap<BrokerId, LogIndex>,
     /// See [`State::retained_version`].
     pub(super) retained_versions: OrdMap<BrokerId, LogIndex>,
+    pub(super) restores: Restores,
     /// Only in a node's view: what the lease groups of homes have applied on that node.
     #[serde(skip)]
     pub(super) home_leases: OrdMap<CellId, Arc<State>>,

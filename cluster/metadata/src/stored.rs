@@ -258,14 +258,13 @@ impl Stored {
         }
     }
 
-    /// At most `most` credentials after `after` as entries of a backup, and the hash of the last one if there may be
+    /// The first `most` of `credentials` as entries of a backup, and the hash of the last one if there may be
     /// more.
-    pub(super) fn entries(
-        &self,
-        after: Option<TextHash>,
+    pub(super) fn entries<'a>(
+        credentials: impl Iterator<Item = (&'a TextHash, &'a StoredCredential)>,
         most: usize,
     ) -> (Vec<(Grant, Vec<NewStored>)>, Option<TextHash>) {
-        let part: Vec<_> = self.after(after.as_ref()).take(most).collect();
+        let part: Vec<_> = credentials.take(most).collect();
         let last = part.last().filter(|_| part.len() == most).map(|(hash, _)| **hash);
         let groups = grouped(part.into_iter());
         let entry = |(grant, all): (Arc<Grant>, Vec<NewStored>)| {

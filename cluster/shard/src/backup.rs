@@ -3,13 +3,14 @@
 
 mod pin;
 
+use std::cmp::Ordering;
 use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use rookery_base::clock::UnixMillis;
 use rookery_base::consensus::UnknownCommand;
-use rookery_base::ids::{ClientId, Epoch, QueueId, SessionId, SessionName};
+use rookery_base::ids::{BrokerId, ClientId, Epoch, QueueId, SessionId, SessionName};
 use rookery_storage::messages::Key;
 use serde::{Deserialize, Serialize};
 
@@ -143,6 +144,39 @@ impl BackupEntry {
         | Self::Partition { key, .. }) = self;
         key
     }
+
+    pub(crate) fn key_mut(&mut self) -> &mut ClaimKey {
+        let (Self::Session { key, .. }
+        | Self::Filters { key, .. }
+        | Self::Will { key, .. }
+        | Self::Owner { key, .. }
+        | Self::Note(Note { key, .. })
+        | Self::Shared { key, .. }
+        | Self::Messages { key, .. }
+        | Self::Options { key, .. }
+        | Self::Attempts { key, .. }
+        | Self::Partition { key, .. }) = self;
+        key
+    }
+
+    /// Calls `visit` with each ID or epoch in it, and with the client or subscription that owns that number.
+    pub fn visit_ids(&mut self, mut visit: impl FnMut(&ClientId, &mut u64)) {
+        match self {
+            Self::Session { key, id: SessionId(id), .. }
+            | Self::Will { key, epoch: Epoch(id), .. }
+            | Self::Messages { key, queue: QueueId(id), .. }
+            | Self::Attempts { key, queue: QueueId(id), .. }
+            | Self::Options { key, options: PartitionOptions { dead_letters: Some(QueueId(id)), .. } } => {
+                visit(&key.client, id);
+            }
+            Self::Shared { key, id, member: (client, session) } => {
+                visit(&key.client, &mut id.0);
+                visit(client, &mut session.id.0);
+            }
+            Self::Partition { key, saved } => saved.ids_mut().for_each(|id| visit(&key.client, &mut id.0)),
+            Self::Filters { .. } | Self::Owner { .. } | Self::Note(_) | Self::Options { .. } => {}
+        }
+    }
 }
 
 /// Where the next part begins: after the named entry.
@@ -163,6 +197,27 @@ pub enum Cursor {
 impl Cursor {
     /// Before the first session.
     pub const START: Self = Self::Sessions(None);
+
+    /// The next place at which this broker can have entries. No client ID is empty.
+    pub fn skip_to(self, broker: BrokerId) -> Option<Self> {
+        let first = ClaimKey { broker, client: "".into() };
+        let (after, start, following) = match &self {
+            Self::Sessions(after) => {
+                (after.as_ref().map(|it| &it.0), Self::Sessions(Some((first, None))), Some(Self::Wills(None)))
+            }
+            Self::Wills(after) => (after.as_ref(), Self::Wills(Some(first)), Some(Self::Due(None))),
+            Self::Due(after) => (after.as_ref(), Self::Due(Some(first)), Some(Self::Shared(None))),
+            Self::Shared(after) => {
+                (after.as_ref().map(|it| &it.0), Self::Shared(Some((first, "".into()))), Some(Self::Partitions(None)))
+            }
+            Self::Partitions(after) => (after.as_ref(), Self::Partitions(Some(first)), None),
+        };
+        match after.map(|key| key.broker).cmp(&Some(broker)) {
+            Ordering::Less => Some(start),
+            Ordering::Equal => Some(self),
+            Ordering::Greater => following?.skip_to(broker),
+        }
+    }
 }
 
 /// A part of a shard's backup.
@@ -334,47 +389,47 @@ impl ShardState {
         // That incarnation counts as ended. Sessions whose queue is not on its disk get another home, as after the
         // death of a node.
         self.expired.entry(home.incarnation.node).or_insert(home.incarnation.number);
-        for entry in entries {
-            match entry {
-                BackupEntry::Session { key, id, expiry } if id.0 < EPOCHS => self.take_session(key, id, expiry, home),
-                BackupEntry::Owner { key, owner } => self.set_owner(&key, Some(owner)),
-                BackupEntry::Note(note) => self.take_saved_note(note),
-                BackupEntry::Filters { key, filters } => self.take_filters(&key, filters),
-                BackupEntry::Will { key, epoch, delay, message } if epoch.0 < EPOCHS => {
-                    self.take_will(&key, epoch, delay, message);
-                }
-                BackupEntry::Shared { key, id, member: (client, session) } if id.0 < EPOCHS => {
-                    self.last_epoch = self.last_epoch.max(Epoch(id.0));
-                    self.add_shared(&key, Some(id));
-                    self.change_members(&key, |members| _ = members.insert(client, session));
-                }
-                BackupEntry::Messages { key, queue, messages } => {
-                    self.take_messages(&key, queue, messages, queued);
-                }
-                BackupEntry::Partition { key, saved } if saved.highest() < EPOCHS / 4 => {
-                    self.take_partition(&key, saved)
-                }
-                BackupEntry::Options { key, options } if options.dead_letters.is_none_or(|id| id.0 < EPOCHS) => {
-                    self.last_epoch.0 = options.dead_letters.map_or(0, |id| id.0).max(self.last_epoch.0);
-                    self.set_options(&key, options);
-                }
-                BackupEntry::Attempts { key, queue, attempts } => {
-                    if self.queue(queue).is_some_and(|queue| queue.owner == key) {
-                        self.store_attempts(queue, attempts);
-                    }
-                }
-                // No cluster reaches this epoch, so the entry is invalid.
-                BackupEntry::Session { .. }
-                | BackupEntry::Will { .. }
-                | BackupEntry::Shared { .. }
-                | BackupEntry::Options { .. }
-                | BackupEntry::Partition { .. } => {}
-            }
-        }
+        entries.into_iter().for_each(|entry| self.restore_entry(Some(home), entry, queued));
         Outcome::Done
     }
 
-    fn take_session(&mut self, key: ClaimKey, id: SessionId, expiry: u32, home: Home) {
+    pub(crate) fn restore_entry(&mut self, home: Option<Home>, entry: BackupEntry, queued: &mut Queued) {
+        match entry {
+            BackupEntry::Session { key, id, expiry } if id.0 < EPOCHS => self.take_session(key, id, expiry, home),
+            BackupEntry::Owner { key, owner } => self.set_owner(&key, Some(owner)),
+            BackupEntry::Note(note) => self.take_saved_note(note),
+            BackupEntry::Filters { key, filters } => self.take_filters(&key, filters),
+            BackupEntry::Will { key, epoch, delay, message } if epoch.0 < EPOCHS => {
+                self.take_will(&key, epoch, delay, message);
+            }
+            BackupEntry::Shared { key, id, member: (client, session) } if id.0 < EPOCHS => {
+                self.last_epoch = self.last_epoch.max(Epoch(id.0));
+                self.add_shared(&key, Some(id));
+                self.change_members(&key, |members| _ = members.insert(client, session));
+            }
+            BackupEntry::Messages { key, queue, messages } => {
+                self.take_messages(&key, queue, messages, queued);
+            }
+            BackupEntry::Partition { key, saved } if saved.highest() < EPOCHS / 4 => self.take_partition(&key, saved),
+            BackupEntry::Options { key, options } if options.dead_letters.is_none_or(|id| id.0 < EPOCHS) => {
+                self.last_epoch.0 = options.dead_letters.map_or(0, |id| id.0).max(self.last_epoch.0);
+                self.set_options(&key, options);
+            }
+            BackupEntry::Attempts { key, queue, attempts } => {
+                if self.queue(queue).is_some_and(|queue| queue.owner == key) {
+                    self.store_attempts(queue, attempts);
+                }
+            }
+            // No cluster reaches this epoch, so the entry is invalid.
+            BackupEntry::Session { .. }
+            | BackupEntry::Will { .. }
+            | BackupEntry::Shared { .. }
+            | BackupEntry::Options { .. }
+            | BackupEntry::Partition { .. } => {}
+        }
+    }
+
+    fn take_session(&mut self, key: ClaimKey, id: SessionId, expiry: u32, home: Option<Home>) {
         self.last_epoch = self.last_epoch.max(Epoch(id.0));
         if self.sessions.contains_key(&key) || self.names.contains(&id) {
             return;
@@ -386,7 +441,7 @@ impl ShardState {
         self.sessions.insert(key.clone(), Box::new(session));
         self.recount(key.broker, |tally| tally.sessions += 1);
         self.count_memory(key.broker, crate::footprint::of_session(&key.client), 0);
-        self.keep(&key, Some(Keep { expiry: Some(expiry), home: Some(home) }));
+        self.keep(&key, Some(Keep { expiry: Some(expiry), home }));
     }
 
     fn take_messages(&mut self, key: &ClaimKey, id: QueueId, messages: Vec<StoredMessage>, queued: &mut Queued) {

@@ -65,7 +65,8 @@ pub use sessions::totals::{SessionCount, SessionLimits, SessionUse};
 pub use snapshot::retention_of;
 pub use state::{Held, Revocation, ShardState, ShardView};
 pub use transfer::{
-    Batch, DiffRequest, Gate, Inventory, Plan, StagedSize, TransferAction, TransferCommand, TransferOutcome,
+    Batch, DiffRequest, Gate, Inventory, LoadedMember, Plan, StagedSize, TransferAction, TransferCommand,
+    TransferOutcome,
 };
 
 /// Takeovers of one client ID that may come at once before they are rate-limited (R5).

@@ -2,19 +2,21 @@
 //!
 //! The source finds what differs (`diff`), and the target stages it (`staging`). `gate` holds the broker still during the
 //! pause. Then the target puts its copy to use (`install`, `names`), and the source deletes its own (`evict`).
+//! A restored broker has no source, and comes through `load`.
 
 mod batch;
 mod diff;
 mod evict;
 mod gate;
 mod install;
+mod load;
 mod names;
 mod record;
 mod staging;
 
 use std::collections::BTreeMap;
 
-use rookery_base::ids::{BrokerId, GroupId, LogIndex, QueueId, SessionName};
+use rookery_base::ids::{BrokerId, ClientId, GroupId, LogIndex, QueueId, SessionId, SessionName};
 use rookery_base::slots::SlotSet;
 use serde::{Deserialize, Serialize};
 
@@ -22,8 +24,9 @@ use self::batch::CopyCursor;
 pub use self::batch::{Batch, Inventory};
 pub use self::diff::{DiffRequest, Plan};
 pub use self::gate::Gate;
+pub use self::load::LoadedMember;
 use self::staging::Staging;
-use crate::{Outcome, Queued, Refusal, ShardState};
+use crate::{BackupEntry, Outcome, Queued, Refusal, ShardState};
 
 /// The brokers that move or have moved. An entry outlasts its move, so that late commands are refused.
 pub(crate) type Transfers = BTreeMap<BrokerId, Transfer>;
@@ -40,6 +43,8 @@ pub(crate) struct Transfer {
     staged: BTreeMap<GroupId, Staging>,
     /// See [`TransferAction::Rename`].
     names: BTreeMap<SessionName, Option<SessionName>>,
+    /// The new IDs for the entries of a backup, by their owners and old IDs.
+    loaded: BTreeMap<(ClientId, u64), u64>,
 }
 
 /// A command of a move's coordinator. Each may be repeated.
@@ -75,6 +80,10 @@ pub enum TransferAction {
     Evict(SlotSet, QueueId),
     /// Opens the gate, and drops a part of what is still staged. Answered by [`TransferOutcome::Finished`].
     Finish,
+    /// Closes the gate, and gives the broker entries of a backup. Answered by [`TransferOutcome::Loaded`].
+    Load(Vec<BackupEntry>),
+    /// Closes the gate, and adds members to shared queues. Answered by [`TransferOutcome::Joined`].
+    Join(Vec<LoadedMember<SessionName>>),
 }
 
 /// The answer to a [`TransferCommand`].
@@ -103,6 +112,10 @@ pub enum TransferOutcome {
     Evicted(Option<QueueId>),
     /// Whether nothing is staged any more.
     Finished(bool),
+    /// The shared subscriptions among the entries.
+    Loaded(Vec<LoadedMember<SessionId>>),
+    /// The members are added.
+    Joined,
 }
 
 /// What a copy holds.
@@ -143,9 +156,19 @@ impl ShardState {
                 TransferOutcome::Installed(self.install(broker, step).then_some(self.queues.filters_version))
             }
             TransferAction::Evict(slots, from) => TransferOutcome::Evicted(self.evict(broker, &slots, from)),
+            TransferAction::Load(entries) => {
+                transfer.set_gate(Gate::Closed);
+                TransferOutcome::Loaded(self.load(broker, step, entries, queued))
+            }
+            TransferAction::Join(members) => {
+                transfer.set_gate(Gate::Closed);
+                self.join_loaded(broker, members);
+                TransferOutcome::Joined
+            }
             TransferAction::Finish => {
                 transfer.set_gate(Gate::Open);
                 transfer.names.clear();
+                transfer.loaded.clear();
                 TransferOutcome::Finished(self.drop_staged(broker))
             }
         };

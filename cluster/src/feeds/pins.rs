@@ -9,8 +9,8 @@ use std::time::Duration;
 use rookery_base::blocking::spawn_blocking;
 use rookery_base::clock::Moment;
 use rookery_base::consensus::SharedConsensus;
-use rookery_base::ids::GroupId;
-use rookery_shard::{Cursor, Part, PinnedMessages};
+use rookery_base::ids::{BrokerId, GroupId};
+use rookery_shard::{Cursor, Part, PinnedMessages, QueueSpan};
 use rookery_storage::messages::StorePin;
 use serde::{Deserialize, Serialize};
 
@@ -139,24 +139,34 @@ impl Sources {
         blocking(move || replica.change_pin(id.backup, step)).await
     }
 
-    /// See [`PinnedMessages::copy`].
+    /// See [`PinnedMessages::copy`]. With `only`, it skips most entries of other brokers.
     ///
     /// # Errors
     /// The pin is gone.
-    pub fn copy_pinned_owners(&self, id: PinId, from: Cursor) -> Result<Part, PinError> {
+    pub fn copy_pinned_owners(&self, id: PinId, from: Cursor, only: Option<BrokerId>) -> Result<Part, PinError> {
         let (replica, pinned) = self.pinned(id)?;
-        Ok(replica.read(|state| pinned.copy(state, from)))
+        let Some(only) = only else { return Ok(replica.read(|state| pinned.copy(state, from))) };
+        Ok(from.skip_to(only).map(|from| replica.read(|state| pinned.copy(state, from))).unwrap_or_default())
     }
 
-    /// A part of the messages that are pinned or wait now.
+    /// A part of the messages that are pinned or wait now, of all brokers or `only` one.
     ///
     /// # Errors
     /// The pin is gone, or a message cannot be read now.
-    pub async fn copy_pinned_messages(&self, id: PinId, cursor: MessagesCursor) -> Result<MessagesPart, PinError> {
+    pub async fn copy_pinned_messages(
+        &self,
+        id: PinId,
+        cursor: MessagesCursor,
+        only: Option<BrokerId>,
+    ) -> Result<MessagesPart, PinError> {
         let (replica, pinned) = self.pinned(id)?;
         let lag = self.lag(id.shard);
         blocking(move || {
-            let next_span = |from| pinned.next_span(&replica.machine.lock(), from);
+            let next_span = |from| {
+                let span = pinned.next_span(&replica.machine.lock(), from)?;
+                let is_skipped = only.is_some_and(|only| only != span.owner.broker);
+                Some(if is_skipped { QueueSpan { end: span.from.position, ..span } } else { span })
+            };
             let part = copy_messages(&replica.source.store, next_span, cursor).map_err(PinError::Unavailable)?;
             let (entries, next) = with_dates(part, lag);
             Ok((replica.read(|state| state.with_attempts(entries)), next))

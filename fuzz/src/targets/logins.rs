@@ -186,5 +186,6 @@ fn login(from: LoginFrom) -> Login {
 
 fn request<'a>(login: &'a Login, password: &'a str) -> LoginRequest<'a> {
     let (broker, address) = (BrokerId(1), Ipv4Addr::LOCALHOST.into());
-    LoginRequest { broker, login, client_id: "asked", user_name: None, password, certificate: None, address }
+    let original = rookery_metadata::OriginalId(broker);
+    LoginRequest { broker, original, login, client_id: "asked", user_name: None, password, certificate: None, address }
 }

@@ -153,8 +153,9 @@ impl Numbered for ChangePin {
 }
 
 /// A part of a shard's sessions, wills and shared queues, from the replica that has the pin.
+/// With a broker, those of others may be left out.
 #[derive(Clone, Serialize, Deserialize)]
-pub struct CopyPinnedOwners(pub PinId, pub Cursor);
+pub struct CopyPinnedOwners(pub PinId, pub Cursor, pub Option<BrokerId>);
 
 impl Numbered for CopyPinnedOwners {
     const NUMBER: u8 = 11;
@@ -163,8 +164,9 @@ impl Numbered for CopyPinnedOwners {
 }
 
 /// A part of a shard's messages, from the replica that has the pin.
+/// With a broker, those of others may be left out.
 #[derive(Clone, Serialize, Deserialize)]
-pub struct CopyPinnedMessages(pub PinId, pub MessagesCursor);
+pub struct CopyPinnedMessages(pub PinId, pub MessagesCursor, pub Option<BrokerId>);
 
 impl Numbered for CopyPinnedMessages {
     const NUMBER: u8 = 12;

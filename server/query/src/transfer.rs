@@ -1,8 +1,8 @@
-//! The query by which a move copies a shard.
+//! The queries by which moves and restores fill shards.
 
 use std::time::Duration;
 
-use rookery_base::ids::GroupId;
+use rookery_base::ids::{BrokerId, GroupId};
 use rookery_shard::{Batch, DiffRequest};
 use serde::{Deserialize, Serialize};
 
@@ -23,4 +23,14 @@ impl Numbered for DiffShard {
     const NUMBER: u8 = 61;
     const DEADLINE: Duration = Duration::from_secs(10);
     type Response = Result<Batch, String>;
+}
+
+/// Whether a cell has room for more of a broker's backup. The reply has the cell's lag, as in [`DiffShard::target_lag`].
+#[derive(Clone, Serialize, Deserialize)]
+pub struct RoomForRestore(pub BrokerId);
+
+impl Numbered for RoomForRestore {
+    const NUMBER: u8 = 70;
+    const DEADLINE: Duration = Duration::from_secs(5);
+    type Response = Result<i64, String>;
 }

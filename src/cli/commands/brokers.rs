@@ -1,7 +1,8 @@
 //! `rookery broker`.
 
 mod moves;
-pub(super) mod show;
+pub(super) mod restore;
+mod show;
 
 use std::path::Path;
 
@@ -16,6 +17,7 @@ use serde_json::Value;
 
 use self::show::{object, show};
 use crate::cli::args::{Condition, WhichBroker, seconds};
+use crate::cli::commands::cluster::backup::{self, BackupOptions};
 use crate::cli::commands::hooks::HookFlags;
 use crate::cli::commands::namespaces::name_is_free;
 use crate::cli::commands::{access, credentials, keys, logins};
@@ -128,6 +130,19 @@ pub enum BrokerCommand {
     /// Its data is copied first. Then its clients are disconnected, and resume their sessions after a short pause. The
     /// command waits until the new home serves. If that move is already under way, it only waits.
     Move(moves::MoveOptions),
+    /// Write a backup of one broker, with its keys, credentials, sessions and messages. Needs a cluster admin.
+    ///
+    /// With --to, its backups go into the subdirectory BROKER.NAMESPACE.
+    Backup {
+        #[command(flatten)]
+        which: WhichBroker,
+        #[command(flatten)]
+        backup: BackupOptions,
+    },
+    /// Restore one broker from a backup into the running cluster. Needs a cluster admin.
+    ///
+    /// The broker is served only when it is complete. After an interruption, repeat the command.
+    Restore(restore::RestoreOptions),
     /// List the brokers of a namespace.
     List {
         /// Name or ID of the namespace.
@@ -294,6 +309,8 @@ pub fn run(options: &ApiOptions, command: BrokerCommand) -> Result<(), Failure> 
             call!(api, BrokersClient.delete(message))?;
             output::done(api.output, &format!("broker {name} is deleted"));
         }
+        BrokerCommand::Backup { which, backup } => return backup::run(options, Some(&which), &backup),
+        BrokerCommand::Restore(asked) => return restore::run(options, &asked),
         BrokerCommand::Move(asked) => return moves::run(options, &asked),
         BrokerCommand::Access(command) => return access::run(api, command),
         BrokerCommand::Keys(command) => return keys::run(api, command),

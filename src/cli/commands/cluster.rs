@@ -1,6 +1,6 @@
 //! `rookery cluster`.
 
-mod backup;
+pub(super) mod backup;
 mod ca;
 pub(super) mod drain;
 mod recover;
@@ -228,7 +228,7 @@ pub fn run(options: &ApiOptions, command: ClusterCommand) -> Result<(), Failure>
             output::describe(options.output, &call!(Api::find(options)?, ClusterClient.update(message))?);
             Ok(())
         }
-        ClusterCommand::Backup(backup) => backup::run(options, &backup),
+        ClusterCommand::Backup(backup) => backup::run(options, None, &backup),
         ClusterCommand::Restore { file, authority, node } => restore(options.output, &file, authority, &node),
         ClusterCommand::Recover { force, authority, node } => recover(options.output, force, authority, &node),
         ClusterCommand::RecoverShards { lost, force } => recover::shards(options, lost, force),

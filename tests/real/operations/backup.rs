@@ -166,11 +166,16 @@ async fn the_last_node_founds_a_new_cluster_with_what_it_has() {
     held.ping().await.expect("the connection holds");
 }
 
-/// Asks node 1 for the part of a backup that begins at `after`.
-async fn part(cluster: &Cluster, after: Bytes) -> Result<BackupReply, Status> {
+pub fn authorized<T>(cluster: &Cluster, message: T) -> Request<T> {
     let token = fs::read_to_string(&cluster.info().api_token_file).expect("reads");
-    let mut request = Request::new(BackupRequest { seal: vec![7; 32].into(), after });
+    let mut request = Request::new(message);
     request.metadata_mut().insert("authorization", format!("Bearer {}", token.trim()).parse().expect("is text"));
+    request
+}
+
+/// Asks node 1 for the part of a backup that begins at `after`.
+pub async fn part(cluster: &Cluster, after: Bytes) -> Result<BackupReply, Status> {
+    let request = authorized(cluster, BackupRequest { seal: vec![7; 32].into(), after });
     let mut client = ClusterClient::connect(format!("http://{}", cluster.info().node(1).grpc)).await.expect("connects");
     client.backup(request).await.map(tonic::Response::into_inner)
 }

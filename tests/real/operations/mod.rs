@@ -3,6 +3,7 @@
 pub mod backup;
 pub mod bad_start;
 mod bench;
+mod broker_backup;
 mod certificates;
 mod dev_folder;
 mod listeners;

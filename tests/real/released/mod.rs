@@ -4,6 +4,7 @@
 
 mod archive;
 mod migration;
+mod one_broker;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -168,6 +169,14 @@ async fn has_all_but_the_qos_2_queue(cluster: &Cluster, expected: &Value) {
         }
         says(cluster, 1, &words, was).await;
     }
+    devices_of_prod_go_on(cluster, expected).await;
+    let rest = &cluster.info().node(node(cluster, 2)).rest;
+    let viewer = expected["viewer"].as_str().expect("a token");
+    let asked = http().get(format!("http://{rest}/client/v4/accounts")).bearer_auth(viewer);
+    assert_eq!(asked.send().await.expect("answers").status(), 200);
+}
+
+async fn devices_of_prod_go_on(cluster: &Cluster, expected: &Value) {
     assert_eq!(read_queue(&mut resume(cluster, 1, expected, "dash").await).await, alarms(""));
     let at = node(cluster, 2);
     let mut with_password = connect(cluster, at, &credential(expected, "plug")).await;
@@ -176,16 +185,21 @@ async fn has_all_but_the_qos_2_queue(cluster: &Cluster, expected: &Value) {
     let (gone, token) = credential(expected, "gone");
     assert_eq!(refusal(cluster.connect(at, &gone, &token).await), ReasonCode::NOT_AUTHORIZED);
 
-    let secret = |name: &str| expected[name].as_str().expect("a secret");
     let rest = &cluster.info().node(at).rest;
-    let asked = http().get(format!("http://{rest}/client/v4/accounts")).bearer_auth(secret("viewer"));
-    assert_eq!(asked.send().await.expect("answers").status(), 200);
-    assert_eq!(post(rest, secret("ingest_key"), "{}").await, 202);
+    assert_eq!(post(rest, expected["ingest_key"].as_str().expect("a key"), "{}").await, 202);
 }
 
 /// 0.2.0 adds a named queue, a user, a broker with a home, and a paused link to that broker.
 async fn has_the_content_of_0_2_0(cluster: &Cluster, expected: &Value) {
     has_the_content_of_0_1_0(cluster, expected).await;
+    has_the_queue_and_the_link(cluster, expected).await;
+    let as_user = |options: &mut Options| options.user_name = Some("ann".into());
+    let (mut ann, _) = session(cluster, 1, &credential(expected, "ann"), as_user).await;
+    ann.subscribe(&[("up/ann/#", QoS::AtLeastOnce)]).await.expect("her rules allow that");
+    ann.subscribe(&[("down", QoS::AtLeastOnce)]).await.expect_err("her rules do not allow that");
+}
+
+async fn has_the_queue_and_the_link(cluster: &Cluster, expected: &Value) {
     for source in ["$replay/jobs/first", "$queue/jobs"] {
         let mut consumer = connect(cluster, node(cluster, 2), &credential(expected, "meter")).await;
         consumer.subscribe(&[(source, QoS::AtLeastOnce)]).await.expect("subscribes");
@@ -193,11 +207,6 @@ async fn has_the_content_of_0_2_0(cluster: &Cluster, expected: &Value) {
         let read = BTreeSet::from_iter(read_queue(&mut consumer).await);
         assert_eq!(read, BTreeSet::from_iter(alarms("")), "{source}");
     }
-
-    let as_user = |options: &mut Options| options.user_name = Some("ann".into());
-    let (mut ann, _) = session(cluster, 1, &credential(expected, "ann"), as_user).await;
-    ann.subscribe(&[("up/ann/#", QoS::AtLeastOnce)]).await.expect("her rules allow that");
-    ann.subscribe(&[("down", QoS::AtLeastOnce)]).await.expect_err("her rules do not allow that");
 
     json_of(cluster, "link resume up --broker prod --namespace acme").await;
     let mut press = resume(cluster, 3, expected, "press").await;

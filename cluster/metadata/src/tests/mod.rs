@@ -16,6 +16,7 @@ mod nodes;
 mod props;
 mod pushes;
 mod released;
+mod restores;
 mod revisions;
 mod rules;
 mod shares;

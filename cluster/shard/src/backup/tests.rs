@@ -1,9 +1,9 @@
 //! Copies of a shard, and their restore.
 
-use rookery_base::ids::{BrokerId, Incarnation, IncarnationNumber, NodeId, Nonce, Sequence, WorkerId};
+use rookery_base::ids::{BrokerId, Incarnation, IncarnationNumber, LogIndex, NodeId, Nonce, Sequence, WorkerId};
 
 use super::*;
-use crate::{Command, Numbered, Proposal, Will};
+use crate::{Command, Numbered, Proposal, TransferAction, TransferCommand, Will};
 
 const INCARNATION: Incarnation = Incarnation { node: NodeId(1), number: IncarnationNumber(1) };
 /// The home as a restoring node names it.
@@ -95,4 +95,39 @@ fn a_will_without_a_session_is_due_at_once() {
     let will = BackupEntry::Will { key: key(1), epoch: Epoch(4), delay: 5000, message: Bytes::from_static(b"w") };
     let state = restored(&[vec![will]]);
     assert_eq!((state.due_wills.len(), state.firing.len()), (0, 1));
+}
+
+#[test]
+fn a_running_shard_gives_loaded_entries_new_ids_and_holds_their_wills() {
+    let broker = BrokerId(8);
+    let mut state = shard(5);
+    state.apply(Command::Level { to: rookery_base::level::Level::LATEST }, &mut Vec::new());
+    let others = state.clone();
+    let mut parts = parts(&others);
+    parts.push(vec![BackupEntry::Will { key: key(9), epoch: Epoch(1), delay: 0, message: Bytes::from_static(b"w") }]);
+    for entries in parts.iter().flat_map(|part| [part.clone(), part.clone()]) {
+        let command = TransferCommand { broker, step: LogIndex(1), action: TransferAction::Load(entries) };
+        state.apply(Command::Transfer(command.into()), &mut Vec::new());
+    }
+    assert_eq!((state.names.len(), state.due_wills.len(), state.firing.len()), (10, 6, 0));
+    assert_eq!(state.tally(broker).filter_bytes, others.tally(BrokerId(7)).filter_bytes);
+    assert_eq!(state.tally(BrokerId(7)), others.tally(BrokerId(7)), "the entries name this broker");
+    assert_eq!(ShardState::restore(&state.snapshot()).map(|it| it.snapshot()), Ok(state.snapshot()));
+}
+
+#[test]
+fn a_copy_of_one_broker_skips_most_entries_of_others() {
+    let state = shard(60);
+    let count = |broker| {
+        let mut entries = 0;
+        let mut next = Cursor::START.skip_to(broker);
+        while let Some(part) = next.map(|from| state.copy(from)) {
+            entries += part.entries.len();
+            next = part.next.and_then(|from| from.skip_to(broker));
+        }
+        entries
+    };
+    let all = parts(&state).concat().len();
+    assert_eq!([count(BrokerId(7)), count(BrokerId(8))], [all, 0]);
+    assert!(count(BrokerId(6)) < all);
 }

@@ -90,6 +90,10 @@ impl SavedPartition {
         self.log.iter().chain([&self.queue]).map(|(id, first)| id.0.max(*first)).max().unwrap_or(0)
     }
 
+    pub(crate) fn ids_mut(&mut self) -> impl Iterator<Item = &mut QueueId> {
+        [&mut self.queue].into_iter().chain(&mut self.log).map(|(id, _)| id)
+    }
+
     /// Lowers the first position of each queue for which `first_of` has one.
     pub(crate) fn begin_at(&mut self, first_of: impl Fn(QueueId) -> Option<u64>) {
         for (id, first) in self.log.iter_mut().chain([&mut self.queue]) {

@@ -12,6 +12,11 @@ use crate::{ClaimKey, Demand, NamedPartition, NoteId, Queue, ShardState, SharedQ
 const INSTALLED: usize = 1024;
 
 impl ShardState {
+    /// Installs the broker's copies at once, in the state of a stopped node.
+    pub fn install_all(&mut self, broker: BrokerId) {
+        while !self.install(broker, LogIndex(0)) {}
+    }
+
     /// Installs a part of the broker's copies. Returns whether all are in use.
     pub(super) fn install(&mut self, broker: BrokerId, step: LogIndex) -> bool {
         let transfer = self.transfers.entry(broker).or_default();

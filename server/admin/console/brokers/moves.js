@@ -23,6 +23,7 @@ function progress({ to_home, phase, cancelled_because, sessions, queued_messages
   const parts = [
     `to ${to_home ?? "all nodes"}: ${phase}`,
     phase === "copying" && `${copied.join(", ")} so far`,
+    phase === "restoring" && "not served until rookery broker restore has finished",
     cancelled_because,
     obstacle && `delayed: ${obstacle}`,
   ];
@@ -57,7 +58,7 @@ export function moveAction(scope, broker) {
   }
   return (
     !move.cancelled_because &&
-    !["switching", "cleaning"].includes(move.phase) &&
+    !["restoring", "switching", "cleaning"].includes(move.phase) &&
     action("Stop the move", "cancelBrokerMove", {
       title: `Stop the move of the broker ${name}`,
       about: "The broker stays where it is, and the copy is deleted.",

@@ -45,7 +45,7 @@ pub use error::{ApiError, ApiErrorKind, ApiResult};
 pub use grpc::{RETRY, routes as grpc_routes};
 pub use health::shards_named;
 pub use page::{Listed, Page};
-pub use ports::{BackupAsked, BackupFailure, BackupPart, ClusterView, Everywhere, Readiness};
+pub use ports::{BackupAsked, BackupFailure, BackupPart, ClusterView, Everywhere, Readiness, RestoredData};
 pub use rights::Access;
 pub use serve::{Port, Protocol, serve, serve_monitoring, serve_visits};
 pub(crate) use service::GuessTarget;

@@ -5,8 +5,10 @@ use rookery_base::consensus::{BoxFuture, GroupStatus};
 use rookery_base::distance::RoundTrip;
 use rookery_base::ids::{BrokerId, CellId, ClusterId, GroupId, LogIndex, NodeId};
 use rookery_base::topics::NamedQueue;
+use rookery_cluster::backup::Retained;
 use rookery_delivery::ingest::IngestPort;
 use rookery_net::membership::Member;
+use rookery_shard::BackupEntry;
 
 /// Waits until a committed change is in force on every live node (P2).
 pub trait Everywhere: Send + Sync + 'static {
@@ -61,6 +63,10 @@ pub trait ClusterView: Send + Sync + 'static {
     fn backup(&self, _asked: BackupAsked) -> BoxFuture<'_, Result<BackupPart, BackupFailure>> {
         Box::pin(async { Err(BackupFailure::Unavailable("this node makes no backups".to_owned())) })
     }
+    /// Stores data of a broker that is being restored. After an error, the same call may succeed later.
+    fn restore(&self, _data: RestoredData) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async { Err("this node restores no brokers".to_owned()) })
+    }
 }
 
 /// `Ok`, or the reason why not, in a few words.
@@ -72,6 +78,8 @@ pub struct BackupAsked {
     pub seal: [u8; 32],
     /// The `next` of the previous part; empty for the first part.
     pub after: Bytes,
+    /// For the first part: the only broker that the backup has. Later parts find it in `after`.
+    pub broker: Option<BrokerId>,
 }
 
 /// A part of a backup.
@@ -93,4 +101,12 @@ pub enum BackupFailure {
     Unavailable(String),
     /// The caller must begin a new backup.
     Interrupted(String),
+}
+
+/// Records of a backup for the shards and the store of retained messages.
+pub struct RestoredData {
+    /// The broker that gets them, whichever they name.
+    pub broker: BrokerId,
+    pub entries: Vec<BackupEntry>,
+    pub retained: Vec<Retained>,
 }

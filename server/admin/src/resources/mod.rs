@@ -7,6 +7,7 @@ pub mod access;
 pub mod accounts;
 pub mod audit;
 pub mod backlogs;
+pub mod broker_backups;
 pub mod brokers;
 pub mod ceilings;
 pub mod changes;
@@ -42,6 +43,7 @@ pub fn catalog() -> Catalog {
     accounts::api::register(&mut catalog);
     audit::api::register(&mut catalog);
     backlogs::api::register(&mut catalog);
+    broker_backups::api::register(&mut catalog);
     brokers::api::register(&mut catalog);
     ceilings::api::register(&mut catalog);
     changes::api::register(&mut catalog);

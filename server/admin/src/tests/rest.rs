@@ -358,8 +358,12 @@ async fn passwords_over_rest() {
 #[test]
 fn every_action_is_in_rest_and_in_the_document() {
     let grpc_only = [
-        // A stream of binary records that only `rookery cluster backup` can make a file of.
+        // Streams of binary records. Only the command line turns them into a file, and back.
         std::any::type_name_of_val(&resources::cluster::actions::backup),
+        std::any::type_name_of_val(&resources::broker_backups::actions::backup),
+        std::any::type_name_of_val(&resources::broker_backups::actions::begin_restore),
+        std::any::type_name_of_val(&resources::broker_backups::actions::restore_part),
+        std::any::type_name_of_val(&resources::broker_backups::actions::finish_restore),
         // Callers of REST poll the list.
         std::any::type_name_of_val(&resources::changes::actions::watch),
         // These combine other routes for the command line.

@@ -9,8 +9,8 @@ use rookery_metadata::{Administer, Role, TokenGrant};
 
 use super::*;
 use crate::resources::{
-    access, accounts, audit, backlogs, brokers, changes, clients, cluster, console, credentials, hooks, hubs, keys,
-    links, logins, messages, namespaces, push, queues, sign_in, sso, tokens, traffic, users,
+    access, accounts, audit, backlogs, broker_backups, brokers, changes, clients, cluster, console, credentials, hooks,
+    hubs, keys, links, logins, messages, namespaces, push, queues, sign_in, sso, tokens, traffic, users,
 };
 
 /// A call of an action.
@@ -119,6 +119,12 @@ fn one_of_each() -> Vec<Case> {
         Admin "update cluster" cluster::actions::update, a::UpdateClusterRequest {};
         Admin "make backup" cluster::actions::backup, a::BackupRequest { seal: vec![0; 32].into() };
         Admin "" cluster::actions::backup, a::BackupRequest { seal: vec![0; 32].into(), after };
+        Admin "back up broker" broker_backups::actions::backup,
+            a::BackupBrokerRequest { namespace, broker, seal: vec![0; 32].into() };
+        Admin "" broker_backups::actions::backup, a::BackupBrokerRequest { seal: vec![0; 32].into(), after };
+        Admin "restore broker" broker_backups::actions::begin_restore, a::BeginRestoreRequest { namespace, name };
+        Admin "restore broker" broker_backups::actions::restore_part, grpc::Upload<a::RestorePartRequest> {};
+        Admin "finish restore" broker_backups::actions::finish_restore, a::FinishRestoreRequest { namespace, broker };
         Viewer "" changes::actions::list, a::ChangesRequest {};
         Viewer "" changes::actions::watch, a::ChangesRequest {};
         User "" messages::actions::publish, a::PublishRequest { namespace, broker };

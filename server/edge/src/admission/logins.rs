@@ -56,6 +56,7 @@ impl Admission {
         let certificate = subject(request);
         let asked = LoginRequest {
             broker,
+            original: state.original_id(broker),
             login,
             client_id: &client_id_for(login, request, now),
             user_name: request.user_name.as_deref(),
@@ -138,6 +139,7 @@ impl Admission {
         let password = std::str::from_utf8(request.password.as_deref().unwrap_or_default()).unwrap_or_default();
         let asked = LoginRequest {
             broker,
+            original: state.original_id(broker),
             login: &login,
             client_id: &client_id_for(&login, request, self.clock.wall()),
             user_name: request.user_name.as_deref(),

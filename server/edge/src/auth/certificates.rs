@@ -70,7 +70,7 @@ pub fn new_authority(
 ///
 /// # Errors
 /// `from` cannot decrypt it.
-pub fn reseal_client_authority(
+fn reseal_client_authority(
     broker: BrokerId,
     sealed: &Bytes,
     from: &Sealer,
@@ -107,7 +107,7 @@ pub fn outdated_authorities(
     resealed.collect()
 }
 
-fn purpose(broker: BrokerId) -> Vec<u8> {
+pub(super) fn purpose(broker: BrokerId) -> Vec<u8> {
     [PURPOSE, &broker.0.to_be_bytes()].concat()
 }
 
@@ -212,7 +212,7 @@ fn accept(state: &State, broker: BrokerId, found: ClientCertificate, now: UnixMi
         Denied::BadCertificate("it does not have exactly one name of the kind that is the client ID".to_owned())
     })?;
     let certificate = Certificate {
-        id: serials.first().map(|own| serial_id(broker, &own.number)).unwrap_or_default().into(),
+        id: serials.first().map(|own| serial_id(state.original_id(broker), &own.number)).unwrap_or_default().into(),
         checked: state.client_auth(broker).ok_or(Denied::NoCertificate)?.since,
         expires: until,
         chain: serials.iter().map(|it| (it.fingerprint, serial_id_at(&it.number, &it.issuer).into())).collect(),

@@ -9,7 +9,7 @@ use super::{Sealer, Unsealable};
 /// Names and values. No value has a line end.
 pub type Headers = Vec<(String, String)>;
 
-fn purpose(broker: BrokerId) -> Vec<u8> {
+pub(super) fn purpose(broker: BrokerId) -> Vec<u8> {
     format!("rookery/headers/{broker}").into_bytes()
 }
 

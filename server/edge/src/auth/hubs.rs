@@ -9,7 +9,7 @@ use rookery_metadata::{AccessKey, State};
 use super::admits::Denied;
 use super::sealing::{Sealer, Unsealable, key_of};
 
-fn purpose(broker: BrokerId) -> Vec<u8> {
+pub(super) fn purpose(broker: BrokerId) -> Vec<u8> {
     format!("rookery/hub-key/{broker}").into_bytes()
 }
 
@@ -35,7 +35,7 @@ pub fn access_key(sealer: &Sealer, broker: BrokerId, key: &AccessKey) -> Result<
 ///
 /// # Errors
 /// `from` cannot decrypt it.
-pub fn reseal_access_key(
+fn reseal_access_key(
     broker: BrokerId,
     key: &AccessKey,
     from: &Sealer,

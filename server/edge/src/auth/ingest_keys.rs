@@ -100,9 +100,12 @@ impl IngestKey {
     }
 
     fn with_hash(state: &State, hash: TextHash) -> Result<Self, Denied> {
-        let stored = state.stored(&hash).ok_or(Denied::UnknownPassword)?;
+        // An unfinished restore may be discarded, and its ingests with it.
+        let stored = state.stored(&hash).filter(|it| !state.is_restoring(it.grant.broker));
+        let stored = stored.ok_or(Denied::UnknownPassword)?;
         let StoredKind::IngestKey { ingest, scopes } = stored.grant.kind else { return Err(Denied::UnknownPassword) };
-        let (ingest, id) = (state.ingest(ingest).ok_or(Denied::UnknownPassword)?.clone(), stored_id(&hash, stored));
+        let (ingest, id) =
+            (state.ingest(ingest).ok_or(Denied::UnknownPassword)?.clone(), stored_id(state, &hash, stored));
         if is_stored_revoked(state, &id, stored) { Err(Denied::Revoked) } else { Ok(Self { ingest, scopes, id, hash }) }
     }
 

@@ -17,7 +17,7 @@ use rookery_base::clock::UnixMillis;
 use rookery_base::ids::{BrokerId, LogIndex};
 use rookery_base::topics::{Acl, Variables};
 use rookery_broker::core::Principal;
-use rookery_metadata::{Login, LoginFrom, LoginKey, LoginRules, MAX_CLIENT_ID_BYTES, State};
+use rookery_metadata::{Login, LoginFrom, LoginKey, LoginRules, MAX_CLIENT_ID_BYTES, OriginalId, State};
 use serde_json::Value;
 pub use token::check_token;
 pub(super) use token::id_of_token;
@@ -30,6 +30,8 @@ use super::admits::Denied;
 pub struct LoginRequest<'a> {
     /// The broker, which the client named by its host name.
     pub broker: BrokerId,
+    /// The same broker, as the IDs of its logins name it.
+    pub original: OriginalId,
     /// The rules of that broker.
     pub login: &'a Login,
     /// The client ID in CONNECT; may be empty.

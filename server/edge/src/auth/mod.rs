@@ -5,6 +5,7 @@
 //! deletion, expiry), and is asked again for live connections (P2).
 
 mod admits;
+mod backups;
 pub(crate) mod cache;
 mod certificates;
 mod client_ids;
@@ -26,9 +27,9 @@ mod sealing;
 mod tokens;
 
 pub use admits::{ClientIds, Denied, Reason, Verified, admits, still_valid};
+pub use backups::Resealer;
 pub use certificates::{
-    Certified, certified, certified_by_proxy, issue_certificates, new_authority, outdated_authorities,
-    reseal_client_authority, still_certified,
+    Certified, certified, certified_by_proxy, issue_certificates, new_authority, outdated_authorities, still_certified,
 };
 pub use client_ids::{chosen_client_id, derived_client_id, new_client_id};
 pub use expiration::{Lifetime, effective_lifetime};
@@ -37,7 +38,7 @@ pub use hashes::{
     password_rounds,
 };
 pub use headers::{Headers, seal_headers, unseal_headers};
-pub use hubs::{access_key, new_access_key, outdated_access_keys, reseal_access_key, still_in_hub};
+pub use hubs::{access_key, new_access_key, outdated_access_keys, still_in_hub};
 pub use identities::{anonymous, owner, owner_of_user, owners_named, user, user_acl};
 pub use ingest_keys::{
     IngestKey, bucket_purpose, hash_of_key, is_ingest_bearer, is_ingest_key, key_still_valid, name_of_key,

@@ -100,16 +100,16 @@ pub fn issued_passwords(state: &State, broker: BrokerId, seed: &Seed, count: usi
         let token = seed.password(n);
         let hash = sha256(token.as_bytes());
         let found = state.stored(&hash).filter(|found| found.grant.broker == broker)?;
-        let jti = stored_id(&hash, found);
+        let jti = stored_id(state, &hash, found);
         Some(Credential { client_id: found.client.to_string(), jti, expires: found.grant.expires, token })
     };
     (0..count).map(credential).collect()
 }
 
 /// The ID of a stored credential. It has the form of a token's.
-pub fn stored_id(hash: &TextHash, found: &StoredCredential) -> String {
+pub fn stored_id(state: &State, hash: &TextHash, found: &StoredCredential) -> String {
     let start = hash.iter().take(8).fold(0, |start, byte| start << 8 | u128::from(*byte));
-    id_of(found.grant.broker, found.issued, start << 16)
+    id_of(state.original_id(found.grant.broker), found.issued, start << 16)
 }
 
 /// The first 64 bits of the hash that belongs to an ID.
@@ -127,7 +127,7 @@ pub fn with_id<'a>(state: &'a State, broker: BrokerId, id: &str) -> Option<(&'a 
 pub(super) fn id_of_text(state: &State, broker: BrokerId, text: &str) -> Option<String> {
     let hash = sha256(text.as_bytes());
     let found = state.stored(&hash).filter(|found| found.grant.broker == broker)?;
-    Some(stored_id(&hash, found))
+    Some(stored_id(state, &hash, found))
 }
 
 /// Whether some broker has a stored credential with this text.
@@ -164,7 +164,7 @@ pub(super) fn check(
         ids: client_prefix.clone().map_or(ClientIds::One, |prefix| ClientIds::WithPrefix((prefix, topics()).into())),
         broker: *broker,
         client_id: found.client.clone(),
-        jti: stored_id(&hash, found).into(),
+        jti: stored_id(state, &hash, found).into(),
         principal: Principal::Password,
         expires: *expires,
         acl: acl.into_shared(),
@@ -201,7 +201,7 @@ pub fn stored_named(state: &State, broker: BrokerId, named: &[String]) -> (BTree
 
 /// The command that deletes stored credentials of `broker`.
 pub fn deletion(state: &State, broker: BrokerId, hashes: Vec<TextHash>, in_use: bool) -> StoredChange {
-    let ids = hashes.iter().filter_map(|hash| Some(stored_id(hash, state.stored(hash)?)));
+    let ids = hashes.iter().filter_map(|hash| Some(stored_id(state, hash, state.stored(hash)?)));
     let revoked = ids.filter(|id| state.is_revoked(broker, id)).collect();
     StoredChange::Delete { broker, hashes, revoked, in_use }
 }

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use rookery_base::clock::UnixMillis;
 use rookery_base::ids::{BrokerId, is_generated_client_id};
 use rookery_base::rng::Rng;
-use rookery_metadata::{MAX_CLIENT_ID_BYTES, MAX_JTI_BYTES, State};
+use rookery_metadata::{MAX_CLIENT_ID_BYTES, MAX_JTI_BYTES, OriginalId, State};
 use ulid::Ulid;
 
 use super::admits::Denied;
@@ -69,14 +69,14 @@ pub fn revocable(state: &State, broker: BrokerId, text: &str) -> Result<Revoked,
         }
         return Ok(Revoked::Credential(known.jti.to_string()));
     }
-    if let Some(id) = typed_serial(broker, text).or_else(|| id_of_text(state, broker, text)) {
+    if let Some(id) = typed_serial(state.original_id(broker), text).or_else(|| id_of_text(state, broker, text)) {
         return Ok(Revoked::Credential(id));
     }
     if is_password_of_any(state, text) {
         // It must not be taken for a client ID: those are stored and shown.
         return Err(Unrevocable::Token(Denied::OtherBroker));
     }
-    if let Some(id) = as_id(text).filter(|id| is_issued(broker, id)) {
+    if let Some(id) = as_id(text).filter(|id| is_issued(state.original_id(broker), id)) {
         return Ok(Revoked::Credential(id));
     }
     if text.is_empty() || text.len() > usize::from(MAX_CLIENT_ID_BYTES) || text.chars().any(char::is_control) {
@@ -136,7 +136,8 @@ pub fn stored(state: &State, broker: BrokerId, text: &str) -> BTreeSet<String> {
     let lower = as_id(text).map(|id| id.to_ascii_lowercase());
     let typed = || spellings(text).into_iter().chain(lower).collect();
     let token = token.map(|token| token.jti.to_string()).or_else(|| id_of_token(state, broker, text));
-    let id = token.or_else(|| typed_serial(broker, text)).or_else(|| id_of_text(state, broker, text));
+    let id =
+        token.or_else(|| typed_serial(state.original_id(broker), text)).or_else(|| id_of_text(state, broker, text));
     let names = id.map_or_else(typed, |id| BTreeSet::from([id]));
     let mut stored = BTreeSet::new();
     for name in names {
@@ -161,7 +162,7 @@ pub fn is_client_revoked(state: &State, broker: BrokerId, client: &str, jti: &st
 /// An ID for a new credential: a ULID whose last 16 bits are a checksum. Its time is after the last revocation of the
 /// client.
 pub(super) fn credential_id(state: &State, broker: BrokerId, client: &str, now: UnixMillis, rng: &dyn Rng) -> String {
-    id_of(broker, issue_time(state, broker, client, now), rng.u128())
+    id_of(state.original_id(broker), issue_time(state, broker, client, now), rng.u128())
 }
 
 /// The time in the ID of a new credential: now, or later if the client's credentials were revoked.
@@ -171,20 +172,20 @@ pub(super) fn issue_time(state: &State, broker: BrokerId, client: &str, now: Uni
 }
 
 /// The ID with this time. Bits 16 to 79 of `random` are part of it.
-pub(super) fn id_of(broker: BrokerId, time: UnixMillis, random: u128) -> String {
+pub(super) fn id_of(broker: OriginalId, time: UnixMillis, random: u128) -> String {
     let id = Ulid::from_parts(time.0, random).0 & !0xffff;
     Ulid(id | u128::from(check_sum(broker, id))).to_string()
 }
 
 /// The ID of the certificate with this serial number (hexadecimal, in lower case, without zeros in front). If the broker's
 /// own authority signed it, the number is the ID of a credential.
-pub(super) fn serial_id(broker: BrokerId, serial: &str) -> String {
+pub(super) fn serial_id(broker: OriginalId, serial: &str) -> String {
     let own = u128::from_str_radix(serial, 16).ok().map(|number| Ulid(number).to_string());
     own.filter(|id| is_issued(broker, id)).unwrap_or_else(|| format!("{SERIAL}{serial}"))
 }
 
 /// The ID of a certificate that somebody names by its serial number: `serial:01:AB`, or `serial:01:AB@ISSUER`.
-fn typed_serial(broker: BrokerId, text: &str) -> Option<String> {
+fn typed_serial(broker: OriginalId, text: &str) -> Option<String> {
     let (text, issuer) = text.split_once('@').map_or((text, None), |(serial, issuer)| (serial, Some(issuer)));
     let digits = text.strip_prefix(SERIAL)?.replace(':', "").to_ascii_lowercase();
     let digits = digits.trim_start_matches('0');
@@ -202,12 +203,12 @@ pub(super) fn serial_id_at(serial: &str, issuer: &str) -> String {
         .collect()
 }
 
-fn is_issued(broker: BrokerId, id: &str) -> bool {
+fn is_issued(broker: OriginalId, id: &str) -> bool {
     Ulid::from_string(id).is_ok_and(|id| id.0 & 0xffff == u128::from(check_sum(broker, id.0 & !0xffff)))
 }
 
-fn check_sum(broker: BrokerId, id: u128) -> u16 {
-    let hash = sha256(&[&b"rookery credential 1\0"[..], &broker.0.to_be_bytes(), &id.to_be_bytes()].concat());
+fn check_sum(broker: OriginalId, id: u128) -> u16 {
+    let hash = sha256(&[&b"rookery credential 1\0"[..], &broker.0.0.to_be_bytes(), &id.to_be_bytes()].concat());
     u16::from_be_bytes([hash[0], hash[1]])
 }
 

@@ -35,6 +35,7 @@ async fn answer_to(answer: String) -> Result<(ServerAnswer, Duration), String> {
         LoginRules { from, publish: vec!["#".into()], subscribe: Vec::new(), any_client_id: false, headers: None };
     let asked = LoginRequest {
         broker: BrokerId(1),
+        original: rookery_metadata::OriginalId(BrokerId(1)),
         login: &Login { rules, since: LogIndex(1) },
         client_id: "dev-7",
         user_name: None,

@@ -75,7 +75,7 @@ impl<E> Fetch<'_, E> {
         let mut seal = [0; 32];
         self.rng.fill(&mut seal);
         let at = self.clock.wall();
-        let first = (self.ask)(BackupAsked { seal, after: Bytes::new() })?;
+        let first = (self.ask)(BackupAsked { seal, after: Bytes::new(), broker: None })?;
         let program = env!("CARGO_PKG_VERSION").to_owned();
         let about = About { cluster: first.cluster, at, shards: first.shards, program, seal };
         let mut out = self.storage.create(file)?;
@@ -106,7 +106,7 @@ impl<E> Fetch<'_, E> {
     fn further_part(&mut self, seal: [u8; 32], after: &Bytes) -> Result<BackupPart, Stopped<E>> {
         let begun = self.clock.now();
         loop {
-            match (self.ask)(BackupAsked { seal, after: after.clone() }) {
+            match (self.ask)(BackupAsked { seal, after: after.clone(), broker: None }) {
                 Err(Stopped::Unavailable(_)) if self.clock.now().since(begun) < PATIENCE => std::thread::sleep(PAUSE),
                 part => return part,
             }

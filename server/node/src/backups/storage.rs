@@ -56,7 +56,7 @@ impl Storage {
         }
     }
 
-    /// For files only.
+    /// For the command line, which does not write to S3.
     pub fn with_key(key: Option<KeySource>) -> Self {
         Self { key, ..Self::default() }
     }

@@ -2,6 +2,7 @@
 //! other node can continue the backup. Only the [`pins`] stay in the cluster between two calls.
 
 mod pins;
+mod scope;
 
 use bytes::Bytes;
 use rookery_admin::api::BackupFailure::{self, Unavailable};
@@ -14,19 +15,18 @@ use rookery_base::level::Level;
 use rookery_base::rng::{Rng, SharedRng};
 use rookery_cluster::backup::{Item, PART_BYTES, Retained};
 use rookery_cluster::feeds::{Feeds, MessagesCursor};
-use rookery_edge::auth::{
-    CA_KEY_PURPOSE, LinkSecrets, Sealer, reseal, reseal_access_key, reseal_bucket, reseal_client_authority,
-    seal_headers, unseal_headers,
-};
-use rookery_metadata::{Entry, IngestEntry, Metadata, State};
+use rookery_edge::auth::{CA_KEY_PURPOSE, Resealer, Sealer};
+use rookery_metadata::{Entry, Metadata, State};
 use rookery_query::Queries;
 use rookery_query::requests::{CopyPinnedMessages, CopyPinnedOwners, CopyRetained, RetainedPart};
-use rookery_shard::{Command, Part};
+use rookery_shard::{BackupEntry, Command, Part};
 use rookery_storage::retained::Pages;
 use rookery_storage::retained::store::Store;
 use serde::{Deserialize, Serialize};
 
 use self::pins::Pins;
+use self::scope::Scope;
+pub(super) use self::scope::cell_with_retained;
 
 /// The most retained messages in one part.
 const PAGE: Pages = Pages { messages: 2000, bytes: PART_BYTES, steps: 20_000 };
@@ -45,8 +45,9 @@ enum Stage {
     Messages(GroupId, MessagesCursor),
     /// As `Retained`, in this home, then in the homes after it.
     RetainedInHome(CellId, BrokerId, Option<String>),
-    /// Pins the messages of all shards, before the metadata. This and the later variants are since level 14.
-    Pin,
+    /// Pins the messages of all shards, or of those of one broker, before the metadata.
+    /// This and the later variants are since level 14.
+    Pin(Option<BrokerId>),
     /// Any other stage of a backup that has pins.
     Pinned(Pins, Box<Stage>),
     /// Releases the remaining pins. The last part with messages cannot do that, because the caller may request it again.
@@ -79,18 +80,21 @@ impl Backups {
         let cluster = state.cluster().ok_or_else(too_early)?.id;
         let to = Sealer::new(asked.seal, &[]);
         let (items, next) = if asked.after.is_empty() {
-            self.first_part(&state, &to)?
+            self.first_part(&state, &to, asked.broker)?
         } else {
             let foreign = |_| Unavailable("the position `after` is not from an earlier part of a backup".to_owned());
             match serde_json::from_slice(&asked.after).map_err(foreign)? {
                 Stage::Pinned(mut pins, stage) => {
                     self.update_pins(&state, &mut pins, &stage).await?;
+                    // Covers the earlier parts, because the caller has made the view current. The last part has no items.
+                    pins.scope.check(&state)?;
+                    let is_last = *stage == Stage::Release;
                     let reads_owners = matches!(*stage, Stage::Metadata(_) | Stage::Shard(..));
                     let (items, next) = self.read(&state, &to, feeds, Some(&pins), *stage).await?;
                     if reads_owners {
                         pins.check_links(&self.metadata.view())?;
                     }
-                    let next = next.or_else(|| (!pins.is_empty()).then_some(Stage::Release));
+                    let next = next.or((!is_last).then_some(Stage::Release));
                     (items, next.map(|next| Stage::Pinned(pins, Box::new(next))))
                 }
                 stage => self.read(&state, &to, feeds, None, stage).await?,
@@ -102,12 +106,15 @@ impl Backups {
     }
 
     /// Needs no shard: the command line waits for a cluster only in the later parts.
-    fn first_part(&self, state: &State, to: &Sealer) -> Result<Found, BackupFailure> {
+    fn first_part(&self, state: &State, to: &Sealer, only: Option<BrokerId>) -> Result<Found, BackupFailure> {
+        if only.is_some() {
+            return Ok((vec![Item::Level(state.level())], Some(Stage::Pin(only))));
+        }
         let authority = authority_for(&self.sealer, to, self.rng.as_ref(), state).map_err(Unavailable)?;
         if state.level() < Level::PINNED_BACKUPS {
             return Ok((vec![authority], Some(Stage::Metadata(rookery_metadata::Cursor::START))));
         }
-        Ok((vec![authority, Item::Level(state.level())], Some(Stage::Pin)))
+        Ok((vec![authority, Item::Level(state.level())], Some(Stage::Pin(None))))
     }
 
     async fn read(
@@ -118,46 +125,69 @@ impl Backups {
         pins: Option<&Pins>,
         stage: Stage,
     ) -> Result<Found, BackupFailure> {
+        let scope = &pins.map(|pins| pins.scope.clone()).unwrap_or_default();
         match stage {
-            Stage::Pin => {
+            Stage::Pin(only) => {
+                let pins = self.pin_all(state, Scope::begin(state, only)?).await?;
                 let metadata = Box::new(Stage::Metadata(rookery_metadata::Cursor::START));
-                Ok((Vec::new(), Some(Stage::Pinned(self.pin_all(state).await?, metadata))))
+                Ok((Vec::new(), Some(Stage::Pinned(pins, metadata))))
             }
-            Stage::Metadata(from) => {
-                let (entries, next) = state.entries(from);
-                let entries = entries.into_iter().map(|entry| sealed_for(&self.sealer, to, self.rng.as_ref(), entry));
-                let items = entries.collect::<Result<_, _>>().map_err(Unavailable)?;
-                Ok((items, Some(next.map_or(Stage::Retained(BrokerId(0), None), Stage::Metadata))))
+            Stage::Metadata(from) => self.records(state, scope, to, from).map_err(Unavailable),
+            Stage::Retained(broker, after) => {
+                let part = self.own_retained(broker, after).await.map_err(Unavailable)?;
+                Ok(found_retained(state, scope, CellId::CLUSTER, part))
             }
-            Stage::Retained(broker, after) => self.own_retained(state, broker, after).await.map_err(Unavailable),
             Stage::RetainedInHome(home, broker, after) => {
-                self.retained_in_home(state, home, broker, after).await.map_err(Unavailable)
+                let region = state.home(home).map_or("", |home| &home.region);
+                let silent = || Unavailable(format!("no node of the home {region} sends its retained messages"));
+                let part = self.queries.ask_any(home, CopyRetained(broker, after)).await.ok_or_else(silent)?;
+                Ok(found_retained(state, scope, home, part))
             }
-            Stage::Shard(group, from) => self.owners(state, pins, group, from).await,
-            Stage::Messages(group, from) => self.messages(state, feeds, pins, group, from).await,
+            Stage::Shard(group, from) => self.owners(state, scope, pins, group, from).await,
+            Stage::Messages(group, from) => self.messages(state, scope, feeds, pins, group, from).await,
             Stage::Release => Ok((Vec::new(), None)),
             Stage::Pinned(..) => Err(Unavailable("the position `after` has pins twice".to_owned())),
         }
     }
 
-    async fn own_retained(&self, state: &State, broker: BrokerId, after: Option<String>) -> Result<Found, String> {
+    fn records(
+        &self,
+        state: &State,
+        scope: &Scope,
+        to: &Sealer,
+        from: rookery_metadata::Cursor,
+    ) -> Result<Found, String> {
+        let (mut entries, next) = match scope.only.and_then(|only| state.broker(only)) {
+            Some(broker) => state.entries_of(broker, from),
+            None => state.entries(from),
+        };
+        entries.retain_mut(|entry| entry.broker_mut().is_none_or(|broker| scope.has(state, *broker)));
+        let items = entries.into_iter().map(|entry| sealed_for(&self.sealer, to, self.rng.as_ref(), entry));
+        let next = match (next, scope.only) {
+            (Some(from), _) => Stage::Metadata(from),
+            (None, Some(only)) => retained_in(cell_with_retained(state, only), only, None),
+            (None, None) => Stage::Retained(BrokerId(0), None),
+        };
+        Ok((items.collect::<Result<_, _>>()?, Some(next)))
+    }
+
+    async fn own_retained(&self, broker: BrokerId, after: Option<String>) -> Result<RetainedPart, String> {
         if !self.retained.complete() {
             return Err("this node is still copying retained messages from the others: try again later, or through another node".to_owned());
         }
-        let (items, next) = read_retained(&self.retained, broker, after).await?;
-        let next = next.map(|(broker, after)| Stage::Retained(broker, after));
-        Ok((items.into_iter().map(Item::Retained).collect(), next.or(Some(after_retained(state, CellId::CLUSTER)))))
+        read_retained(&self.retained, broker, after).await
     }
 
     async fn owners(
         &self,
         state: &State,
+        scope: &Scope,
         pins: Option<&Pins>,
         group: GroupId,
         from: rookery_shard::Cursor,
     ) -> Result<Found, BackupFailure> {
         let Part { entries, next } = match pins.and_then(|pins| pins.of(group)) {
-            Some((node, pin)) => self.ask_holder(state, node, CopyPinnedOwners(pin, from)).await?,
+            Some((node, pin)) => self.ask_holder(state, node, CopyPinnedOwners(pin, from, scope.only)).await?,
             None => {
                 let asked = self.consensus.propose(group, Command::Copy { from }.encode()).await;
                 let answer =
@@ -165,24 +195,25 @@ impl Backups {
                 Part::decode(&answer.outcome).map_err(|why| Unavailable(why.to_string()))?
             }
         };
-        let next = match (next, next_shard(state, group)) {
+        let next = match (next, scope.next_shard(state, group)) {
             (Some(from), _) => Stage::Shard(group, from),
             (None, Some(shard)) => Stage::Shard(shard, rookery_shard::Cursor::START),
-            (None, None) => Stage::Messages(GroupId(1), MessagesCursor::default()),
+            (None, None) => Stage::Messages(scope.first_shard(state), MessagesCursor::default()),
         };
-        Ok((entries.into_iter().map(Item::Session).collect(), Some(next)))
+        Ok((items_of_shard(state, scope, group, entries), Some(next)))
     }
 
     async fn messages(
         &self,
         state: &State,
+        scope: &Scope,
         feeds: Option<&Feeds>,
         pins: Option<&Pins>,
         group: GroupId,
         from: MessagesCursor,
     ) -> Result<Found, BackupFailure> {
         let (entries, next) = match (pins.and_then(|pins| pins.of(group)), feeds) {
-            (Some((node, pin)), _) => self.ask_holder(state, node, CopyPinnedMessages(pin, from)).await?,
+            (Some((node, pin)), _) => self.ask_holder(state, node, CopyPinnedMessages(pin, from, scope.only)).await?,
             (None, Some(feeds)) => feeds.copy_messages(group, from).await.map_err(Unavailable)?,
             (None, None) => {
                 return Err(Unavailable(
@@ -190,43 +221,31 @@ impl Backups {
                 ));
             }
         };
-        let next_shard = next_shard(state, group).map(|shard| Stage::Messages(shard, MessagesCursor::default()));
+        let next_shard = scope.next_shard(state, group).map(|shard| Stage::Messages(shard, MessagesCursor::default()));
         let next = next.map(|from| Stage::Messages(group, from)).or(next_shard);
-        Ok((entries.into_iter().map(Item::Session).collect(), next))
-    }
-
-    async fn retained_in_home(
-        &self,
-        state: &State,
-        home: CellId,
-        broker: BrokerId,
-        after: Option<String>,
-    ) -> Result<Found, String> {
-        let region = state.home(home).map_or("", |home| &home.region);
-        let answer = self.queries.ask_any(home, CopyRetained(broker, after)).await;
-        let (items, next) =
-            answer.ok_or_else(|| format!("no node of the home {region} sends its retained messages"))?;
-        let next = next.map(|(broker, after)| Stage::RetainedInHome(home, broker, after));
-        Ok((items.into_iter().map(Item::Retained).collect(), next.or(Some(after_retained(state, home)))))
+        Ok((items_of_shard(state, scope, group, entries), next))
     }
 }
 
-/// A home without brokers is left out, so that a backup does not need its nodes.
-fn shards(state: &State) -> impl Iterator<Item = GroupId> {
-    let cells = state.cells().filter(|cell| *cell == CellId::CLUSTER || state.has_brokers(*cell));
-    cells.flat_map(|cell| state.shards_of(cell))
+fn retained_in(cell: CellId, broker: BrokerId, after: Option<String>) -> Stage {
+    if cell == CellId::CLUSTER { Stage::Retained(broker, after) } else { Stage::RetainedInHome(cell, broker, after) }
 }
 
-fn next_shard(state: &State, after: GroupId) -> Option<GroupId> {
-    shards(state).find(|shard| *shard > after)
+fn found_retained(state: &State, scope: &Scope, cell: CellId, (mut messages, next): RetainedPart) -> Found {
+    messages.retain(|it| scope.has(state, it.broker) && cell_with_retained(state, it.broker) == cell);
+    let next = match next.filter(|(broker, _)| scope.only.is_none_or(|only| only == *broker)) {
+        Some((broker, after)) => retained_in(cell, broker, after),
+        None => after_retained(state, scope, cell),
+    };
+    (messages.into_iter().map(Item::Retained).collect(), Some(next))
 }
 
 /// What follows the retained messages of a cell.
-fn after_retained(state: &State, cell: CellId) -> Stage {
+fn after_retained(state: &State, scope: &Scope, cell: CellId) -> Stage {
     let homes = state.homes().filter(|home| home.id > cell && !home.awaits_retained && state.has_brokers(home.id));
     match homes.map(|home| home.id).min() {
-        Some(home) => Stage::RetainedInHome(home, BrokerId(0), None),
-        None => Stage::Shard(GroupId(1), rookery_shard::Cursor::START),
+        Some(home) if scope.only.is_none() => Stage::RetainedInHome(home, BrokerId(0), None),
+        _ => Stage::Shard(scope.first_shard(state), rookery_shard::Cursor::START),
     }
 }
 
@@ -246,52 +265,19 @@ pub(super) fn authority_for(from: &Sealer, to: &Sealer, rng: &dyn Rng, state: &S
 ///
 /// # Errors
 /// `from` cannot decrypt a key.
-pub(super) fn sealed_for(from: &Sealer, to: &Sealer, rng: &dyn Rng, mut entry: Entry) -> Result<Item, String> {
-    if let Entry::Broker(broker) = &mut entry {
-        let sealed = reseal(broker, from, to, rng);
-        sealed.map_err(|error| format!("cannot decrypt the signing keys of broker {}: {error}", broker.name))?;
-    }
-    if let Entry::Trust(trust) = &mut entry
-        && let Some(authority) = trust.clients.as_mut().and_then(|clients| clients.authority.as_mut())
-    {
-        let sealed = reseal_client_authority(trust.broker, &authority.sealed_key, from, to, rng);
-        authority.sealed_key =
-            sealed.map_err(|error| format!("cannot decrypt the CA of broker {}: {error}", trust.broker))?;
-    }
-    if let Entry::Ingest(IngestEntry::Record(ingest)) = &mut entry {
-        let sealed = reseal_bucket(ingest, from, to, rng);
-        let sealed = sealed.map_err(|error| format!("cannot decrypt the secret of ingest {}: {error}", ingest.name))?;
-        sealed.into_iter().for_each(|sealed| ingest.replace_secret(sealed));
-    }
-    if let Entry::Link(rookery_metadata::Link { id, name, remote: rookery_metadata::Remote::Server(server), .. }) =
-        &mut entry
-    {
-        let secrets = LinkSecrets::unseal(*id, &server.secrets, from);
-        let secrets = secrets.map_err(|error| format!("cannot decrypt the secrets of bridge {name}: {error}"))?;
-        server.secrets = secrets.seal(*id, to, rng);
-    }
-    if let Entry::Sso(rookery_metadata::SsoChange::SetProvider(Some(provider))) = &mut entry
-        && let Some(sealed) = &mut provider.sealed_secret
-    {
-        let resealed = rookery_edge::sso::reseal_secret(sealed, from, to, rng);
-        *sealed = resealed.map_err(|error| format!("cannot decrypt the client secret for single sign-on: {error}"))?;
-    }
-    if let Entry::Hub(hub) = &mut entry {
-        for key in &mut hub.keys {
-            let sealed = reseal_access_key(hub.broker, key, from, to, rng);
-            *key = sealed.map_err(|error| format!("cannot decrypt the access keys of hub {}: {error}", hub.name))?;
-        }
-    }
-    if let Some((broker, stored)) = entry.headers_mut() {
-        let headers = unseal_headers(broker, Some(stored), from);
-        *stored = seal_headers(
-            broker,
-            headers.map_err(|error| format!("cannot decrypt the headers of broker {broker}: {error}"))?,
-            to,
-            rng,
-        );
-    }
-    Ok(Item::Metadata(entry))
+pub(super) fn sealed_for(from: &Sealer, to: &Sealer, rng: &dyn Rng, entry: Entry) -> Result<Item, String> {
+    Resealer { from, to, rng, new_id: None }.entry(entry).map(Item::Metadata)
+}
+
+/// Whether this shard owns the entry. After a move, the broker's old shards have an outdated copy for a while.
+pub(super) fn is_owned_by(state: &State, shard: GroupId, entry: &BackupEntry) -> bool {
+    let key = entry.key();
+    state.group_of_client(key.broker, &key.client) == shard
+}
+
+fn items_of_shard(state: &State, scope: &Scope, shard: GroupId, entries: Vec<BackupEntry>) -> Vec<Item> {
+    let is_wanted = |entry: &BackupEntry| scope.has(state, entry.key().broker) && is_owned_by(state, shard, entry);
+    entries.into_iter().filter(is_wanted).map(Item::Session).collect()
 }
 
 /// Retained messages of `broker` after the topic `after`, or of the next broker that has any. Also returns where the

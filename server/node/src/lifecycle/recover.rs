@@ -1,6 +1,7 @@
 //! `rookery cluster recover`: makes a new cluster from the data of one node when the majority is lost for good. It
 //! writes a backup of the node's data folder, moves the old data aside, and restores the backup into the same folder.
 
+use std::borrow::Cow;
 use std::fs::{self, OpenOptions};
 use std::io::{self, BufWriter, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
@@ -17,13 +18,13 @@ use rookery_cluster::join::NodeFiles;
 use rookery_cluster::migrate::Saved;
 use rookery_config::Config;
 use rookery_edge::auth::Sealer;
-use rookery_metadata::State;
+use rookery_metadata::{MovePhase, State};
 use rookery_raft::replay;
-use rookery_shard::{Effect, Machine, Observer, Part, ShardView};
+use rookery_shard::{BackupEntry, Effect, Machine, Observer, Part, ShardState, ShardView};
 use rookery_storage::messages::{Budget, MessageStore};
 use rookery_telemetry::tell;
 
-use super::backup::{authority_for, retained, sealed_for};
+use super::backup::{authority_for, cell_with_retained, is_owned_by, retained, sealed_for};
 use super::bootstrap::Founded;
 use super::restore::{Choices, Contents, OpenBackup, restore};
 use super::{NodeError, sealing_key};
@@ -160,7 +161,7 @@ struct Replayed(Arc<MessageStore>);
 impl Observer for Replayed {
     fn applied(&mut self, _: LogIndex, _: ShardView, _: Vec<Effect>) {}
 
-    fn queued(&mut self, queued: &rookery_shard::Queued, _: &rookery_shard::ShardState) {
+    fn queued(&mut self, queued: &rookery_shard::Queued, _: &ShardState) {
         self.0.add_all(queued.by_body());
     }
 
@@ -178,7 +179,7 @@ impl Old<'_> {
         let (mut machine, views) = rookery_metadata::machine();
         replay(&self.stores.snapshots, GroupId::METADATA, &*self.stores.metadata, &mut machine)
             .map_err(NodeError::Files)?;
-        let state = views.borrow().clone();
+        let state = views.borrow().without_unfinished_moves();
         if state.cluster().is_none() {
             return Err(NodeError::NoMetadata(self.data.to_owned()));
         }
@@ -227,12 +228,13 @@ impl Old<'_> {
             }
             next = after;
         }
-        let of_home = state.home_of_node(self.files.node).map(|home| self.stores.open_home(home.id));
-        let of_home = of_home.transpose().map_err(io::Error::other)?;
-        for store in of_home.iter().chain([&self.stores.retained]) {
+        let home = state.home_of_node(self.files.node).map(|home| home.id);
+        let of_home = home.map(|home| self.stores.open_home(home)).transpose().map_err(io::Error::other)?;
+        for (cell, store) in home.zip(of_home.as_ref()).into_iter().chain([(CellId::CLUSTER, &self.stores.retained)]) {
             let mut next = Some((BrokerId(0), None));
             while let Some((broker, after)) = next {
-                let (messages, after) = retained(store, broker, after)?;
+                let (mut messages, after) = retained(store, broker, after)?;
+                messages.retain(|it| cell_with_retained(state, it.broker) == cell);
                 messages.into_iter().try_for_each(|message| writer.put(&Item::Retained(message).encode()))?;
                 next = after;
             }
@@ -242,10 +244,15 @@ impl Old<'_> {
             let store = Arc::new(MessageStore::open(disk, &folder, *group, Budget::new(usize::MAX / 4))?);
             let mut machine = Machine::new(Replayed(store.clone()), 0);
             replay(&self.stores.snapshots, *group, &*self.stores.shards.group(*group), &mut machine)?;
+            let shard = with_switches_finished(state, machine.state());
+            let mut put = |entries: Vec<BackupEntry>| {
+                let mut owned = entries.into_iter().filter(|entry| is_owned_by(state, *group, entry));
+                owned.try_for_each(|entry| writer.put(&Item::Session(entry).encode()))
+            };
             let mut next = Some(rookery_shard::Cursor::START);
             while let Some(cursor) = next {
-                let Part { entries, next: after } = machine.state().copy(cursor);
-                entries.into_iter().try_for_each(|entry| writer.put(&Item::Session(entry).encode()))?;
+                let Part { entries, next: after } = shard.copy(cursor);
+                put(entries)?;
                 next = after;
             }
             let lag = match &of_home {
@@ -254,10 +261,10 @@ impl Old<'_> {
             };
             let mut next = Some(MessagesCursor::default());
             while let Some(cursor) = next {
-                let part = copy_messages(&store, |from| machine.state().next_span(from), cursor);
+                let part = copy_messages(&store, |from| shard.next_span(from), cursor);
                 let (entries, after) = with_dates(part.map_err(io::Error::other)?, lag);
-                let entries = machine.state().with_attempts(entries);
-                entries.into_iter().try_for_each(|entry| writer.put(&Item::Session(entry).encode()))?;
+                let entries = shard.with_attempts(entries);
+                put(entries)?;
                 next = after;
             }
         }
@@ -282,6 +289,15 @@ impl Old<'_> {
             }
         }
     }
+}
+
+/// Within a cell, a broker's old shards may have deleted their data already, so the new ones must install their copies.
+fn with_switches_finished<'a>(state: &State, shard: &'a ShardState) -> Cow<'a, ShardState> {
+    let mut shard = Cow::Borrowed(shard);
+    for moving in state.moves().filter(|it| matches!(it.phase, MovePhase::Switching | MovePhase::Cleaning)) {
+        shard.to_mut().install_all(moving.broker);
+    }
+    shard
 }
 
 /// Moves the files of the node into a subfolder.

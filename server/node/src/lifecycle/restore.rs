@@ -5,6 +5,8 @@
 //! Retained messages and queued messages are stored in the same way as by a node that stops. Entries of the metadata
 //! and of session shards go to a file. When the node first serves, it proposes them.
 
+mod renumber;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufReader, BufWriter, Write as _};
@@ -34,6 +36,7 @@ use rookery_shard::{BackupEntry, Command};
 use rookery_storage::retained::store::{Store, StoreConfig, Write};
 use rookery_storage::retained::{Record, Source, Stamp, Time};
 
+use self::renumber::Renumbering;
 use super::backup::{read_retained, sealed_for};
 use super::bootstrap::Founded;
 use super::founding::Founding;
@@ -76,6 +79,8 @@ pub struct Contents {
     pub sessions: u64,
     /// Whether it has the cluster's certificate authority. Backups of release 0.1.0 have none.
     pub has_authority: bool,
+    /// The highest ID of a session, a queue or a will.
+    highest_id: u64,
 }
 
 /// How a restored cluster differs from the old one.
@@ -124,6 +129,7 @@ fn check(storage: &Storage, backup: &Location) -> Result<Contents, BackupError> 
         retained: 0,
         sessions: 0,
         has_authority: false,
+        highest_id: 0,
     };
     while let Some(item) = reader.next_item()? {
         match item {
@@ -133,9 +139,12 @@ fn check(storage: &Storage, backup: &Location) -> Result<Contents, BackupError> 
                 contents.homes.extend(broker.settings.home.filter(|it| !it.survives_region).map(|it| it.region));
             }
             Item::Retained(_) => contents.retained += 1,
-            Item::Session(BackupEntry::Session { .. }) => contents.sessions += 1,
+            Item::Session(mut entry) => {
+                contents.sessions += u64::from(matches!(entry, BackupEntry::Session { .. }));
+                entry.visit_ids(|_, id| contents.highest_id = contents.highest_id.max(*id));
+            }
             Item::Authority { .. } => contents.has_authority = true,
-            Item::Metadata(_) | Item::Session(_) | Item::Queue(_) | Item::Level(_) => {}
+            Item::Metadata(_) | Item::Queue(_) | Item::Level(_) => {}
         }
     }
     Ok(contents)
@@ -185,21 +194,21 @@ pub fn restore(
     config: &Config,
     clock: &SharedClock,
     rng: &SharedRng,
-    backup: &OpenBackup,
+    opened: &OpenBackup,
     choices: Choices,
 ) -> Result<(Founded, Contents), NodeError> {
     let data = &config.node.data_dir;
     if data.join(bootstrap::FOUNDING).exists() {
         return Err(NodeError::NotEmpty { data: data.clone(), name: bootstrap::FOUNDING });
     }
-    let OpenBackup { storage, file: backup } = backup;
+    let OpenBackup { storage, file: backup } = opened;
     let named = |error| NodeError::Backup { file: backup.to_string().into(), error };
     let contents = check(storage, backup).map_err(named)?;
     let ca = if choices.new_authority { None } else { authority(storage, backup, rng).map_err(named)? };
     let founded = bootstrap::restored(config, clock, rng.as_ref(), contents.shards, ca, |files| {
         let config = StoreConfig::new(clock.clone(), rng.clone());
         let store = Store::open(&data.join("retained"), Arc::new(SystemDisk), config)?;
-        let filled = fill(data, files, &store, rng, storage, backup, choices);
+        let filled = fill(data, files, &store, rng, opened, Renumbering::after(contents.highest_id), choices);
         store.close();
         filled
     })?;
@@ -211,8 +220,8 @@ fn fill(
     files: &NodeFiles,
     store: &Store,
     rng: &SharedRng,
-    storage: &Storage,
-    backup: &Location,
+    OpenBackup { storage, file: backup }: &OpenBackup,
+    mut ids: Renumbering,
     choices: Choices,
 ) -> Result<(), NodeError> {
     let unread = |error| NodeError::Backup { file: backup.to_string().into(), error };
@@ -230,13 +239,18 @@ fn fill(
         match item {
             Item::Metadata(mut entry) => {
                 if let Entry::Broker(broker) = &mut entry {
+                    ids.add_broker(broker);
                     broker.settings.home.take_if(|_| choices.without_homes);
                 }
                 let item = sealed_for(&from, &to, rng.as_ref(), entry);
                 let item = item.map_err(|why| unread(io::Error::other(why).into()))?;
                 waiting.put(&item.encode()).map_err(unwritten)?;
             }
-            Item::Session(_) => waiting.put(&item.encode()).map_err(unwritten)?,
+            Item::Session(entry) => {
+                if let Some(entry) = ids.apply(entry) {
+                    waiting.put(&Item::Session(entry).encode()).map_err(unwritten)?;
+                }
+            }
             Item::Retained(message) => messages.take(message).map_err(NodeError::Files)?,
             Item::Queue(session) => queues.take(session),
             Item::Authority { .. } | Item::Level(_) => {}
@@ -323,10 +337,13 @@ pub(super) async fn complete(
                     restore_metadata(metadata, RequestId(request), entries).await?;
                 }
             }
-            Item::Session(kept) => {
+            Item::Session(mut kept) => {
                 // All metadata comes before the first session, whose shard depends on the home of its broker.
                 if sessions.is_empty() {
                     finish_metadata(metadata, groups, RequestId(request.wrapping_add(1)), entries.rest()).await?;
+                }
+                if let BackupEntry::Shared { key, member: (client, session), .. } = &mut kept {
+                    session.shard = metadata.view().group_of_client(key.broker, client);
                 }
                 let key = kept.key();
                 let group = metadata.view().group_of_client(key.broker, &key.client);

@@ -8,7 +8,8 @@ use std::time::Duration;
 use parking_lot::RwLock;
 use rookery_admin::api;
 use rookery_admin::api::{
-    BackupAsked, BackupFailure, BackupPart, ClusterView, Crowding, Everywhere, Port, Protocol, Readiness, Service,
+    BackupAsked, BackupFailure, BackupPart, ClusterView, Crowding, Everywhere, Port, Protocol, Readiness, RestoredData,
+    Service,
 };
 use rookery_admin::resources::tokens::actions::warning_of_expiry;
 use rookery_base::clock::SharedClock;
@@ -225,6 +226,10 @@ impl ClusterView for Admin {
             let Some(feeds) = cluster.feeds.get() else { return false };
             between_pauses(self.metadata.watch(), queue.broker, |_| feeds.end_queue(&queue)).await == Ok(true)
         })
+    }
+
+    fn restore(&self, data: RestoredData) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(super::moves::load::load(self, data))
     }
 
     fn backup(&self, asked: BackupAsked) -> BoxFuture<'_, Result<BackupPart, BackupFailure>> {

@@ -63,6 +63,7 @@ pub fn handlers(admin: &Arc<Admin>) -> Handlers {
     table.add_numbered(cells, copy_metadata);
     table.add_numbered(cells, copy_retained);
     table.add_numbered(cells, set_queue);
+    table.add_numbered(cells, super::moves::load::room);
     table.add_numbered(admin, change_pin);
     table.add_numbered(cells, copy_pinned_owners);
     table.add_numbered(cells, copy_pinned_messages);
@@ -182,17 +183,17 @@ async fn change_pin(admin: Arc<Admin>, _: CellId, ChangePin(pin, step): ChangePi
 async fn copy_pinned_owners(
     cells: Arc<Cells>,
     _: CellId,
-    CopyPinnedOwners(pin, from): CopyPinnedOwners,
+    CopyPinnedOwners(pin, from, only): CopyPinnedOwners,
 ) -> Option<Result<Part, PinError>> {
-    Some(replicas_for(&cells, pin)?.copy_pinned_owners(pin, from))
+    Some(replicas_for(&cells, pin)?.copy_pinned_owners(pin, from, only))
 }
 
 async fn copy_pinned_messages(
     cells: Arc<Cells>,
     _: CellId,
-    CopyPinnedMessages(pin, from): CopyPinnedMessages,
+    CopyPinnedMessages(pin, from, only): CopyPinnedMessages,
 ) -> Option<Result<MessagesPart, PinError>> {
-    Some(replicas_for(&cells, pin)?.copy_pinned_messages(pin, from).await)
+    Some(replicas_for(&cells, pin)?.copy_pinned_messages(pin, from, only).await)
 }
 
 async fn read_backlog(cells: Arc<Cells>, cell: CellId, asked: ReadBacklog) -> Option<Vec<SeenEntry>> {

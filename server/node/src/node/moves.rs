@@ -1,5 +1,6 @@
 //! Coordinates [the moves of brokers](../../../../docs/internals/moves.md) that the metadata assigns to this node.
 
+pub(super) mod load;
 mod phases;
 mod progress;
 pub(super) mod retained;
@@ -23,7 +24,9 @@ pub(super) async fn run(admin: Arc<Admin>) {
     loop {
         let view = views.borrow_and_update().clone();
         let mut ended = std::mem::take(&mut running);
-        for moving in view.moves().filter(|moving| view.coordinator_of(moving) == Some(admin.node)) {
+        // The command line does the work of a restore.
+        let moves = view.moves().filter(|moving| !view.is_restoring(moving.broker));
+        for moving in moves.filter(|moving| view.coordinator_of(moving) == Some(admin.node)) {
             let phase = (moving.broker, moving.step);
             let start = || tasks.spawn_on(Coordinator::new(admin.clone(), moving.clone()).run(), &threads);
             running.insert(phase, ended.remove(&phase).unwrap_or_else(start));

@@ -63,6 +63,9 @@ pub fn place(home: &str, survive: &str) -> String {
 pub fn move_line(moving: &BrokerMove) -> String {
     let from = place(&moving.from_home, &moving.from_survive);
     let to = place(&moving.to_home, &moving.to_survive);
+    if from == to {
+        return format!("from a backup; {}", progress(moving, None));
+    }
     format!("from {from} to {to}; {}", progress(moving, None))
 }
 
@@ -85,6 +88,7 @@ pub fn progress(moving: &BrokerMove, totals: Option<&BrokerUsage>) -> String {
         Some(MovePhase::Reverting) => "clients wait for the old copy to open again".to_owned(),
         Some(MovePhase::Cleaning) => "clients are served, and the old copy is being deleted".to_owned(),
         Some(MovePhase::Discarding) => "the new copy is being deleted".to_owned(),
+        Some(MovePhase::Restoring) => "clients wait for `rookery broker restore` to finish".to_owned(),
         Some(MovePhase::Cancelled) => moving.cancelled_because.clone(),
         Some(MovePhase::Done) | None => moving.phase_started_on.clone(),
     };

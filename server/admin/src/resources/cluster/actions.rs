@@ -18,10 +18,11 @@ mod slow_subscribers;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use bytes::Bytes;
 use rookery_base::clock::UnixMillis;
 use rookery_base::consensus::GroupStatus;
 use rookery_base::distance::RoundTrip;
-use rookery_base::ids::{GroupId, NodeId};
+use rookery_base::ids::{BrokerId, GroupId, NodeId};
 use rookery_cluster::join::JoinToken;
 use rookery_cluster::join::reach::Report;
 use rookery_metadata::{CommandBody, Lease, NodeRecord, State};
@@ -155,7 +156,7 @@ pub async fn create_join_token(call: Call, r: admin::CreateJoinTokenRequest) -> 
 
 /// Only the first part of a backup is in the audit log. So positions are encrypted: nobody can begin with another part.
 pub async fn backup(call: Call, r: admin::BackupRequest) -> ApiResult<admin::BackupReply> {
-    let seal = r.seal[..].try_into().map_err(|_| ApiError::invalid("seal must have 32 random bytes"))?;
+    let seal = backup_seal(&r.seal)?;
     let caller = if r.after.is_empty() {
         let writer = call.audited(OPERATOR, "make backup", Caller::about).await?;
         writer.note(String::new()).await?;
@@ -163,14 +164,25 @@ pub async fn backup(call: Call, r: admin::BackupRequest) -> ApiResult<admin::Bac
     } else {
         call.read(OPERATOR).await?
     };
-    let purpose = [POSITION, &r.seal].concat();
-    let after = if !r.after.is_empty() {
+    backup_part(&caller, seal, r.after, None).await
+}
+
+pub(crate) fn backup_seal(seal: &[u8]) -> ApiResult<[u8; 32]> {
+    seal.try_into().map_err(|_| ApiError::invalid("seal must have 32 random bytes"))
+}
+
+pub(crate) async fn backup_part(
+    caller: &Caller,
+    seal: [u8; 32],
+    mut after: Bytes,
+    broker: Option<BrokerId>,
+) -> ApiResult<admin::BackupReply> {
+    let purpose = [POSITION, &seal].concat();
+    if !after.is_empty() {
         let foreign = |_| ApiError::invalid("the position `after` is not from an earlier part of this backup");
-        caller.sealer.unseal(&purpose, &r.after).map_err(foreign)?.into()
-    } else {
-        r.after
-    };
-    let part = caller.cluster.backup(BackupAsked { seal, after }).await;
+        after = caller.sealer.unseal(&purpose, &after).map_err(foreign)?.into();
+    }
+    let part = caller.cluster.backup(BackupAsked { seal, after, broker }).await;
     let BackupPart { cluster, shards, items, mut next } = part.map_err(|failure| match failure {
         BackupFailure::Unavailable(why) => ApiError::new(ApiErrorKind::Unavailable, why),
         BackupFailure::Interrupted(why) => ApiError::new(ApiErrorKind::Changed, why),

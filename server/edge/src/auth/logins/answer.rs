@@ -74,5 +74,5 @@ pub fn read_answer(asked: &LoginRequest<'_>, body: &[u8]) -> Result<ServerAnswer
 fn id(asked: &LoginRequest<'_>, client: &str) -> String {
     let user = asked.user_name.unwrap_or_default();
     let hash = crate::auth::jwt::sha256(format!("{}:{client}{user}", client.len()).as_bytes());
-    id_of(asked.broker, UnixMillis(0), hash.iter().take(16).fold(0, |all, byte| all << 8 | u128::from(*byte)))
+    id_of(asked.original, UnixMillis(0), hash.iter().take(16).fold(0, |all, byte| all << 8 | u128::from(*byte)))
 }

@@ -6,7 +6,7 @@ use rookery_base::clock::UnixMillis;
 use rookery_base::ids::BrokerId;
 use rookery_base::topics::Variables;
 use rookery_jwt::{Malformed, Token};
-use rookery_metadata::{LoginFrom, LoginKey, State, TokenRules};
+use rookery_metadata::{LoginFrom, LoginKey, OriginalId, State, TokenRules};
 use serde_json::{Map, Value};
 
 use super::keys::{has_name, verifies};
@@ -69,7 +69,7 @@ pub fn check_token(rules: &TokenRules, asked: &LoginRequest<'_>, now: UnixMillis
         ids,
         broker: asked.broker,
         client_id: client.into(),
-        jti: id(asked.broker, asked.password, moment("iat")?).into(),
+        jti: id(asked.original, asked.password, moment("iat")?).into(),
         principal: asked.principal(Some(key)),
         expires: moment("exp")?,
         acl: Arc::new(rights(claims.get(&rules.topics_claim), &asked.login.rules, &values)?),
@@ -80,12 +80,12 @@ pub fn check_token(rules: &TokenRules, asked: &LoginRequest<'_>, now: UnixMillis
 pub(in crate::auth) fn id_of_token(state: &State, broker: BrokerId, token: &str) -> Option<String> {
     let LoginFrom::Tokens(rules) = &state.login(broker)?.rules.from else { return None };
     let (_, claims) = check_signature(rules, token).ok()?;
-    Some(id(broker, token, claims.get("iat").and_then(time)))
+    Some(id(state.original_id(broker), token, claims.get("iat").and_then(time)))
 }
 
 /// The ID of a token contains when it was issued, so that the revocation of a client covers it. The rest is a hash of
 /// what the issuer signed, without the signature: whoever has an ES256 token can make a second valid signature for it.
-fn id(broker: BrokerId, token: &str, issued: Option<UnixMillis>) -> String {
+fn id(broker: OriginalId, token: &str, issued: Option<UnixMillis>) -> String {
     let issued = UnixMillis(issued.unwrap_or_default().0.min(MAX_ID_TIME));
     let signed = Token::split(token).map_or(token, |token| token.signed);
     let hash = sha256(signed.as_bytes());

@@ -84,7 +84,8 @@ impl World {
 
     fn asked<'a>(&'a self, client_id: &'a str, password: &'a str) -> LoginRequest<'a> {
         let (login, user_name) = (self.state.login(A).unwrap(), Some("me"));
-        LoginRequest { broker: A, login, client_id, user_name, password, certificate: None, address: HERE }
+        let original = rookery_metadata::OriginalId(A);
+        LoginRequest { broker: A, original, login, client_id, user_name, password, certificate: None, address: HERE }
     }
 
     fn check_token(&self, client_id: &str, token: &str) -> Result<Verified, Denied> {

@@ -12,7 +12,7 @@ use rookery_query::Query;
 use rookery_query::requests::ChangePin;
 use serde::{Deserialize, Serialize};
 
-use super::{Backups, Stage, shards};
+use super::{Backups, Scope, Stage};
 
 /// Time between two renewals of all pins, milliseconds.
 const RENEW_MILLIS: u64 = 30_000;
@@ -27,16 +27,13 @@ pub(super) struct Pins {
     renewed: UnixMillis,
     /// The links when the pins were opened. A pinned message may have left the queue of one since.
     links: Vec<(BrokerId, LinkId)>,
+    pub scope: Scope,
 }
 
 impl Pins {
     /// The pin of a shard, and its node. A home that had no brokers when the backup began has no pins.
     pub(super) fn of(&self, shard: GroupId) -> Option<(NodeId, PinId)> {
         Some((*self.holders.get(&shard)?, PinId { shard, backup: self.backup }))
-    }
-
-    pub(super) fn is_empty(&self) -> bool {
-        self.holders.is_empty()
     }
 
     /// A link's queue is not restored without the link, so a message that it has moved meanwhile would be missing.
@@ -51,14 +48,15 @@ impl Pins {
 impl Backups {
     /// Opens a pin in each shard, and only then closes them. A message that moves between shards meanwhile is thus
     /// pinned in at least one of them.
-    pub(super) async fn pin_all(&self, state: &State) -> Result<Pins, BackupFailure> {
+    pub(super) async fn pin_all(&self, state: &State, scope: Scope) -> Result<Pins, BackupFailure> {
         // A new number for each try: a late request of an earlier try could close a pin too early.
         let backup = self.rng.u64();
         let open = async |shard| Ok((shard, self.open_pin(state, PinId { shard, backup }).await?));
-        let opened: Vec<Result<_, BackupFailure>> = join_all(Vec::from_iter(shards(state)).into_iter().map(open)).await;
+        let opened: Vec<Result<_, BackupFailure>> = join_all(scope.shards(state).into_iter().map(open)).await;
         let holders = opened.iter().flatten().copied().collect();
-        let links = state.links().map(|link| (link.broker, link.id)).collect();
-        let pins = Pins { backup, holders, renewed: self.clock.wall(), links };
+        let links =
+            state.links().filter(|link| scope.has(state, link.broker)).map(|link| (link.broker, link.id)).collect();
+        let pins = Pins { backup, holders, renewed: self.clock.wall(), links, scope };
         let failure = match opened.into_iter().find_map(Result::err) {
             None => self.change_all(state, &pins, PinStep::Close).await.pop(),
             failure => failure,
@@ -90,7 +88,12 @@ impl Backups {
         let (copied, needed) = std::mem::take(&mut pins.holders).into_iter().partition(|(shard, _)| is_copied(shard));
         pins.holders = needed;
         // A pin that is not released ends by itself.
-        self.change_all(state, &Pins { holders: copied, links: Vec::new(), ..*pins }, PinStep::Release).await;
+        self.change_all(
+            state,
+            &Pins { holders: copied, links: Vec::new(), scope: Scope::default(), ..*pins },
+            PinStep::Release,
+        )
+        .await;
         // The last renewal may have been timed by another node's clock, which may be ahead.
         let now = self.clock.wall();
         if now.0.abs_diff(pins.renewed.0) < RENEW_MILLIS {

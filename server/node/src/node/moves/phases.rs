@@ -99,7 +99,7 @@ impl Coordinator {
                 self.shards.finish().await
             }
             MovePhase::Discarding => self.shards.finish().await,
-            MovePhase::Done | MovePhase::Cancelled => Ok(()),
+            MovePhase::Done | MovePhase::Cancelled | MovePhase::Restoring => Ok(()),
         }
     }
 

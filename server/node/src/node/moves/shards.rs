@@ -36,7 +36,7 @@ pub(super) enum Pace {
 
 impl Pace {
     /// Runs a few tasks at a time. Each has one batch in memory.
-    async fn run(self, tasks: Vec<impl Future<Output = Result<(), String>>>) -> Result<(), String> {
+    pub async fn run(self, tasks: Vec<impl Future<Output = Result<(), String>>>) -> Result<(), String> {
         let turns = Semaphore::new(if self == Self::Pause { 64 } else { 4 });
         let mut all = Vec::new();
         for task in tasks {
@@ -61,7 +61,18 @@ pub(super) struct Shards {
     routes: BTreeMap<(GroupId, GroupId), SlotSet>,
 }
 
-fn unexpected(shard: GroupId) -> String {
+/// A copy must not take the room that the target's brokers need.
+pub(super) fn check_room(own: &NodeServices, broker: BrokerId, target: GroupId) -> Result<(), String> {
+    if own.feeds.get().is_some_and(|feeds| feeds.is_disk_low(target)) {
+        return Err(format!("a disk of shard {target} is nearly full"));
+    }
+    if !own.budgets.has_room_for_sessions(broker) {
+        return Err(format!("node {} has no memory for more sessions of this broker", named(own.node)));
+    }
+    Ok(())
+}
+
+pub(super) fn unexpected(shard: GroupId) -> String {
     format!("shard {shard} gave an unexpected answer")
 }
 
@@ -89,7 +100,7 @@ impl Shards {
         shards
     }
 
-    async fn propose(&self, shard: GroupId, action: TransferAction) -> Result<TransferOutcome, String> {
+    pub async fn propose(&self, shard: GroupId, action: TransferAction) -> Result<TransferOutcome, String> {
         let command = Command::Transfer(Box::new(TransferCommand { broker: self.broker, step: self.step, action }));
         let applied = self.consensus.propose(shard, command.encode()).await;
         match Outcome::decode(&applied.map_err(|why| format!("shard {shard}: {why}"))?.outcome) {
@@ -125,7 +136,7 @@ impl Shards {
             progress.lock().set_staged(route, size);
             let Some(inventory) = next else { return Ok(()) };
             if pace == Pace::Background {
-                self.check_room(own, target)?;
+                check_room(own, self.broker, target)?;
             }
             let request = DiffRequest { broker: self.broker, slots: self.routes[&route].clone(), inventory };
             let query = DiffShard { shard: source, request, target_lag: own.store.lag().0 };
@@ -133,17 +144,6 @@ impl Shards {
             let batch = reply.ok_or_else(|| format!("no leader of shard {source} responds"))??;
             action = TransferAction::Stage(source, Box::new(batch));
         }
-    }
-
-    /// A copy must not take the room that the target's brokers need.
-    fn check_room(&self, own: &NodeServices, target: GroupId) -> Result<(), String> {
-        if own.feeds.get().is_some_and(|feeds| feeds.is_disk_low(target)) {
-            return Err(format!("a disk of shard {target} is nearly full"));
-        }
-        if !own.budgets.has_room_for_sessions(self.broker) {
-            return Err(format!("node {} has no memory for more sessions of this broker", named(own.node)));
-        }
-        Ok(())
     }
 
     /// Closes the source's shards, and waits until all are quiet.

@@ -16,8 +16,7 @@ const OPERATOR: Access = Access::ADMIN.of_cluster();
 
 pub async fn add_domain(call: Call, r: admin::BrokerDomainRequest) -> ApiResult<admin::Broker> {
     let (caller, id, domain) = admit(call, &r, "add domain").await?;
-    let replies = caller.queries.ask_all(caller.live_nodes(), HostNames).await;
-    let names = Vec::from_iter(replies.by_node.into_values().flatten());
+    let names = node_names(&caller).await;
     let change = || {
         check_unreserved(&caller, &domain, &names)?;
         Ok(CommandBody::Domain(id, DomainChange::Add(domain)))
@@ -28,6 +27,19 @@ pub async fn add_domain(call: Call, r: admin::BrokerDomainRequest) -> ApiResult<
 pub async fn remove_domain(call: Call, r: admin::BrokerDomainRequest) -> ApiResult<admin::Broker> {
     let (caller, id, domain) = admit(call, &r, "remove domain").await?;
     message(&caller.apply(|| Ok(CommandBody::Domain(id, DomainChange::Remove(domain)))).await?, id)
+}
+
+/// Refuses the domains of a backup that [`add_domain`] would refuse as invalid.
+pub(crate) async fn check_restored(caller: &Caller, domains: &[String]) -> ApiResult<()> {
+    if domains.is_empty() {
+        return Ok(());
+    }
+    let names = node_names(caller).await;
+    domains.iter().try_for_each(|domain| check_unreserved(caller, &parse(domain)?, &names))
+}
+
+async fn node_names(caller: &Caller) -> Vec<String> {
+    caller.queries.ask_all(caller.live_nodes(), HostNames).await.by_node.into_values().flatten().collect()
 }
 
 async fn admit(

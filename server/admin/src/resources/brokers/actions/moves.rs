@@ -17,6 +17,7 @@ const PHASES: &[(&str, MovePhase)] = &[
     ("switching", MovePhase::Switching),
     ("cleaning", MovePhase::Cleaning),
     ("discarding", MovePhase::Discarding),
+    ("restoring", MovePhase::Restoring),
     ("done", MovePhase::Done),
     ("cancelled", MovePhase::Cancelled),
 ];

@@ -49,7 +49,7 @@ pub async fn list_credentials(call: Call, r: admin::ListCredentialsRequest) -> A
     let caller = call.read(Access::VIEWER).await?;
     let (state, broker) = (&caller.state, caller.broker(&target)?.id);
     let message = |(hash, it)| {
-        let jti = stored_id(hash, it);
+        let jti = stored_id(state, hash, it);
         let revoked = is_stored_revoked(state, &jti, it);
         let kind = match it.grant.kind {
             StoredKind::Password => "PASSWORD",

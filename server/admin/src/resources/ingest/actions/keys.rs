@@ -109,7 +109,8 @@ fn message(state: &State, hash: &TextHash, stored: &StoredCredential) -> Key {
         StoredKind::IngestKey { scopes, .. } => scopes.names().into_iter().map(str::to_owned).collect(),
         _ => Vec::new(),
     };
-    let (id, name, topics) = (stored_id(hash, stored), name_of_key(stored).to_owned(), stored.grant.publish.clone());
+    let (id, name, topics) =
+        (stored_id(state, hash, stored), name_of_key(stored).to_owned(), stored.grant.publish.clone());
     let revoked = is_stored_revoked(state, &id, stored);
     Key { id, name, scopes, topics, created_on: rfc3339(stored.issued), revoked, api_key: String::new() }
 }
@@ -118,8 +119,9 @@ fn message(state: &State, hash: &TextHash, stored: &StoredCredential) -> Key {
 fn key_deletion(state: &State, ingest: &Ingest, named: &str) -> ApiResult<CommandBody> {
     let by_text = hash_of_key(named);
     // `with_id` ignores the check sum at the end of an ID.
-    let by_id =
-        || with_id(state, ingest.broker, named).filter(|(hash, it)| stored_id(hash, it).eq_ignore_ascii_case(named));
+    let by_id = || {
+        with_id(state, ingest.broker, named).filter(|(hash, it)| stored_id(state, hash, it).eq_ignore_ascii_case(named))
+    };
     let found = state.stored(&by_text).map(|it| (&by_text, it)).or_else(by_id);
     let found = found.filter(|(_, it)| it.ingest() == Some(ingest.id));
     let (hash, _) = found.ok_or_else(|| ApiError::not_found("the ingest has no key with this ID or text"))?;

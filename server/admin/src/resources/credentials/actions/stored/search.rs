@@ -57,7 +57,7 @@ impl<'r> Search<'r> {
         let Self { request, mut text, validity, order } = self;
         let matches = state.stored_of(broker, None).filter(|&(hash, it)| {
             (request.client_id.is_empty() || *request.client_id == *it.client)
-                && (text.is_in(&it.client) || stored_id(hash, it).eq_ignore_ascii_case(&request.search))
+                && (text.is_in(&it.client) || stored_id(state, hash, it).eq_ignore_ascii_case(&request.search))
                 && validity.is_none_or(|wanted| wanted == validity_of(state, (hash, it), now))
         });
         page.of_unsorted(matches.map(|row| (position(order, row), row)), request.reverse)
@@ -65,7 +65,7 @@ impl<'r> Search<'r> {
 }
 
 fn validity_of(state: &State, (hash, credential): Row<'_>, now: UnixMillis) -> Validity {
-    if is_stored_revoked(state, &stored_id(hash, credential), credential) {
+    if is_stored_revoked(state, &stored_id(state, hash, credential), credential) {
         Validity::Revoked
     } else if credential.grant.expires.is_some_and(|at| at <= now) {
         Validity::Expired
