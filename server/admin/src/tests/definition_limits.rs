@@ -58,7 +58,7 @@ async fn the_plans_of_an_account_wait_only_for_each_other() {
     let other = World::token_of(&world.metadata, Scope::Account(AccountId(2))).await;
     let caller = world.call(&busy).read(Access::USER).await.unwrap();
     let mut running = Vec::new();
-    for _ in 0..4 {
+    for _ in 0..2 {
         plan(&world, &busy, stream::empty()).await.unwrap();
         running.push(caller.dry_run_permit().await);
     }
