@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use rookery_base::ids::{BrokerId, CellId};
+use rookery_base::limits::MAX_GRPC_MESSAGE_BYTES;
 use rookery_net::Purpose;
 use rookery_proto::homes::Part;
 use rookery_proto::homes::home_calls_client::HomeCallsClient;
@@ -74,7 +75,7 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Status> {
 impl Queries {
     /// Adds the gRPC service for numbered queries to those of the peer port.
     pub fn add_service_to(self, routes: &mut RoutesBuilder) {
-        routes.add_service(HomeCallsServer::new(self));
+        routes.add_service(HomeCallsServer::new(self).max_decoding_message_size(MAX_GRPC_MESSAGE_BYTES));
     }
 }
 
