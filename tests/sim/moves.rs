@@ -157,6 +157,9 @@ impl World {
             for group in view.shard_groups() {
                 let Some(snapshot) = self.replicas.snapshot(node, group) else { continue };
                 let shard = ShardState::restore(&snapshot).expect("a valid snapshot");
+                if shard.is_transferring(broker) {
+                    return Some(format!("shard {group} at node {node} has a staged copy or a closed gate"));
+                }
                 let has_data =
                     shard.tally(broker) != Tally::default() || shard.brokers_with_queues().any(|it| it == broker);
                 if has_data && !own_groups.contains(&group) {

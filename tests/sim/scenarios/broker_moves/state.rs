@@ -83,6 +83,37 @@ fn after_shards_were_merged_a_repeated_publish_reaches_only_the_queues_that_lack
     });
 }
 
+/// The copy takes several batches, and the target's replicas make snapshots between them.
+#[test]
+#[ignore = "long: a slow scenario"]
+fn long_queues_outlive_power_failures_during_their_copy_and_a_replica_that_missed_it_gets_them() {
+    scene_of(one_region, |s| {
+        let clients = ["kay", "lou", "max"];
+        clients.into_iter().for_each(|client| s.away(client, A, AtLeastOnce));
+        let publisher = s.up("ann", B);
+        let mut sent = Vec::new();
+        for _ in 0..10 {
+            sent.extend((0..8).map(|_| s.publish_sized(publisher, "t", 5000, false)));
+            s.must_accept(&sent);
+        }
+        s.moves_to(HOME);
+        s.ended(B);
+        s.starts_move(NO_HOME);
+        for phase in [Copying, Switching] {
+            s.reaches(phase);
+            s.run(10);
+            [A, C].into_iter().for_each(|node| s.cut_power(node));
+            [A, C].into_iter().for_each(|node| s.start(node));
+        }
+        assert_eq!(s.move_ends(), Done);
+        s.start(B);
+        assert_eq!(s.settle(), Ok(()));
+        [SHARD, GroupId(2)].into_iter().for_each(|shard| s.lead(shard, B));
+        clients.into_iter().for_each(|client| _ = s.resumes_to(client, B, &sent));
+        s.end_moves();
+    });
+}
+
 /// The source's store must not bring back what was deleted while the broker was elsewhere, nor the target's what a
 /// cancelled move had copied.
 #[test]
