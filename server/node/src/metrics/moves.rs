@@ -1,7 +1,7 @@
 //! Metrics of the moves of brokers. Every node has the same, from its copy of the metadata.
 
 use rookery_admin::resources::brokers::actions::moves::names;
-use rookery_metadata::{BrokerMove, State};
+use rookery_metadata::{BrokerMove, MovePhase, State};
 use rookery_telemetry::Page;
 
 pub fn metrics(state: &State, page: &mut Page) {
@@ -19,7 +19,8 @@ pub fn metrics(state: &State, page: &mut Page) {
     page.gauges(
         "rookery_move_paused",
         "Whether the clients of a broker must wait for its move.",
-        series(|it| u32::from(it.phase.is_paused())),
+        // A restore takes as long as its upload.
+        series(|it| u32::from(it.phase.is_paused() && it.phase != MovePhase::Restoring)),
     );
     page.gauges(
         "rookery_move_pauses",
