@@ -88,6 +88,6 @@ impl Resealer<'_> {
 
     /// As random as the broker's new ID, and the same for all records of an ingest.
     fn ingest_id(&self, old: IngestId) -> IngestId {
-        self.new_id.map_or(old, |broker| IngestId(old.0 ^ broker.0))
+        self.new_id.map_or(old, |broker| IngestId(old.0 ^ broker.0 as u64))
     }
 }
