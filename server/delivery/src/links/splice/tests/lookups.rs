@@ -1,5 +1,7 @@
 //! A server that has kept the link's session, but not all of its retained messages.
 
+use rookery_broker::mqtt::codec::Unsuback;
+
 use super::*;
 use crate::links::restarts::UPTIME_TOPIC;
 use crate::links::subscriptions::LOOKUP_ID;
@@ -67,7 +69,10 @@ fn restored(link: &mut Splice<'_>, now: u64, uptimes: &[&'static str]) -> Vec<St
         sent.extend(requests(link));
     }
     sent.extend((0..9).flat_map(|_| requests(link)));
-    assert!(matches!(&sent[..], [Packet::Unsubscribe(it)] if it.filters == [UPTIME_TOPIC]), "{sent:?}");
+    let [Packet::Unsubscribe(end)] = &sent[..] else { panic!("{sent:?}") };
+    assert_eq!(end.filters, [UPTIME_TOPIC]);
+    let answer = Unsuback { packet_id: end.packet_id, reasons: vec![ReasonCode::SUCCESS], properties: <_>::default() };
+    gets(link, Remote, Packet::Unsuback(answer));
     link.history.restarts.on_time(UnixMillis(now * 1000));
     let due = link.history.conflicts.take_due(9);
     for topic in &due {
