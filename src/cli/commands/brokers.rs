@@ -1,8 +1,8 @@
 //! `rookery broker`.
 
 mod moves;
-pub(super) mod restore;
-mod show;
+mod restore;
+pub(super) mod show;
 
 use std::path::Path;
 
