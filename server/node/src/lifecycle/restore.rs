@@ -387,9 +387,7 @@ pub async fn copy_retained(from: &Store, to: &Store, brokers: Vec<BrokerId>) -> 
         while let Some((_, after)) = next.filter(|(of, _)| *of == broker) {
             let Ok((found, rest)) = read_retained(from, broker, after).await else { return false };
             to.copy(&Vec::from_iter(found.into_iter().filter(|it| it.broker == broker).map(write_of)));
-            let (done, durable) = tokio::sync::oneshot::channel();
-            to.when_written(move || _ = done.send(()));
-            if durable.await.is_err() {
+            if to.flush().await.is_err() {
                 return false;
             }
             next = rest;

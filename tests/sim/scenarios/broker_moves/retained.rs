@@ -1,6 +1,6 @@
 //! Retained messages of a broker that changes its cell (P9).
 
-use rookery_broker::mqtt::codec::QoS::AtMostOnce;
+use rookery_storage::retained::store::Write;
 
 use super::*;
 
@@ -49,16 +49,20 @@ fn cells_with_different_times_keep_lifetimes_and_the_order_of_writes() {
 #[ignore = "long: a further scenario"]
 fn qos_0_messages_that_only_one_node_has_are_moved() {
     scene_of(one_region, |s| {
-        let messages = [("ann", A), ("bob", B), ("dot", C)].map(|(client, node)| {
-            let conn = s.up(client, node);
-            s.others(&[node]).into_iter().for_each(|other| s.net.lock().hold_publishes(node, other));
-            s.publish_with(conn, &format!("r/{client}"), AtMostOnce, |publish| publish.retain = true)
+        let messages = [A, B, C].map(|node| {
+            let topic = format!("r/{node}");
+            let broker = s.broker(node);
+            let store = s.machine(node).look(|parts| Some(parts.stores.as_ref()?.retained.clone())).expect("it runs");
+            let message = retain(&s, &topic, None);
+            let mut record = store.record(broker, &topic).expect("the disk works").expect("it is stored");
+            retain(&s, &topic, None);
+            // As if the first message was published again, and lost on its way to the other nodes.
+            record.stamp.time = store.next_time();
+            store.copy(&[Write { broker, topic: topic.into(), record }]);
+            message
         });
-        s.run(100);
         s.moves_to(HOME);
-        s.heal_network();
         all_nodes_have(&s, &messages);
-        s.end_moves();
     });
 }
 
