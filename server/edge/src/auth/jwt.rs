@@ -153,9 +153,17 @@ impl Verifier {
             return passwords::check(state, expected, token, now);
         }
         let hash = sha256(token.as_bytes());
-        let known = self.0.cache.lock().get(&hash);
+        let known = self.recall(state, token, &hash);
         let signed = known.map_or_else(|| self.learn(state, token, hash), Ok)?;
         still_good(&signed, state, expected, now)
+    }
+
+    /// A remembered token, unless its broker was deleted and has been restored under a new ID.
+    fn recall(&self, state: &State, token: &str, hash: &[u8; 32]) -> Option<Arc<Signed>> {
+        let signed = self.0.cache.lock().get(hash)?;
+        let is_outdated =
+            state.broker(signed.verified.broker).is_none() && Self::claimed_broker(state, token.as_bytes()).is_some();
+        (!is_outdated).then_some(signed)
     }
 
     /// Checks the signature of a token, and remembers it under `hash`.
@@ -183,7 +191,7 @@ impl Verifier {
             return passwords::check(state, expected, token, now).ok();
         }
         let hash = sha256(token.as_bytes());
-        let known = self.0.cache.lock().get(&hash);
+        let known = self.recall(state, token, &hash);
         let Some(signed) = known else {
             let signed = may_check().then(|| self.learn(state, token, hash))?.ok()?;
             return still_good(&signed, state, expected, now).ok();

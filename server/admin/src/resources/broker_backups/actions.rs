@@ -3,7 +3,7 @@
 use rookery_base::ids::{BrokerId, NamespaceId};
 use rookery_base::limits::MAX_SHARD_COMMAND_BYTES;
 use rookery_cluster::backup::{About, BackupError, Item, Packer, Reader};
-use rookery_edge::auth::{Resealer, Sealer, generate_key, new_access_key};
+use rookery_edge::auth::{Resealer, Sealer, generate_key, new_access_key, signing_key, thumbprint};
 use rookery_metadata::{
     Broker, BrokerHome, BucketAccess, CommandBody, Created, Destination, Entry, Ingest, IngestEntry, Level, NewRestore,
     RestoreStep, RunningRestore,
@@ -71,6 +71,12 @@ pub async fn begin_restore(call: Call, r: admin::BeginRestoreRequest) -> ApiResu
     }
     domains::check_restored(&caller, &broker.domains).await?;
     let sealer = caller.sealer_for(&caller.state);
+    // With only the public key of another broker, this one would admit that broker's devices.
+    if broker.keys.iter().any(|key| key.kid.as_str() != thumbprint(&key.public) || signing_key(&sealer, key).is_err()) {
+        return Err(ApiError::invalid(
+            "the backup has a signing key whose ID, public key and private key do not match",
+        ));
+    }
     let new = NewRestore {
         broker,
         cluster: about.cluster,
