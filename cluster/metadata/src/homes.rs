@@ -211,11 +211,13 @@ impl State {
 
     /// The homes with brokers in which most voters have no lease. They are down, or cut off.
     pub fn missing_homes(&self) -> impl Iterator<Item = &Arc<HomeCell>> {
-        self.homes().filter(|home| {
-            let voters = self.replicas(home.id.lease_group());
-            2 * self.live_in(home.id).filter(|node| voters.contains(node)).count() <= voters.len()
-                && self.has_brokers(home.id)
-        })
+        self.homes().filter(|home| self.lacks_majority(home.id) && self.has_brokers(home.id))
+    }
+
+    /// Whether at most half of a home's voters have a lease.
+    pub fn lacks_majority(&self, home: CellId) -> bool {
+        let voters = self.replicas(home.lease_group());
+        2 * self.live_in(home).filter(|node| voters.contains(node)).count() <= voters.len()
     }
 
     /// Whether any broker has this home.

@@ -32,8 +32,12 @@ impl Health for NodeHealth {
         if self.admin.ready().is_err() && self.serves_cut_off() {
             return Some("only for the brokers that its home serves while it is cut off from the cluster".to_owned());
         }
-        if let Some(home) = self.admin.metadata.view().missing_homes().next() {
+        let view = self.admin.metadata.view();
+        if let Some(home) = view.missing_homes().next() {
             return Some(format!("not for the brokers with the home {}, where too few nodes are live", home.region));
+        }
+        if let Some(moving) = view.moves().find(|it| it.phase.is_paused() && !it.progress.obstacle.is_empty()) {
+            return Some(format!("not for a broker that is paused for a move: {}", moving.progress.obstacle));
         }
         let unserved = Some(self.admin.links.shards.unserved()).filter(|unserved| !unserved.is_empty())?;
         Some(format!("not for the client IDs of {}, of which this node reaches no leader", shards_named(&unserved)))

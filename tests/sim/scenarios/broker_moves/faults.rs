@@ -64,6 +64,23 @@ impl Scene {
         });
     }
 
+    /// The node resumes its old work after the others have finished the move.
+    fn freezes(&self, node: Node) {
+        self.during("pause-one", &[node], Effect::Down, || {
+            self.machine(node).pause(true);
+            self.move_ends();
+            self.machine(node).pause(false);
+        });
+    }
+
+    fn hangs_disk(&self, node: Node) {
+        self.during("disk-hung", &[node], Effect::Unreliable, || {
+            self.machine(node).hangs.set([true; 3]);
+            self.move_ends();
+            self.machine(node).hangs.take();
+        });
+    }
+
     fn loses_all_power(&self) {
         self.during("power-all", &self.members(), Effect::Down, || {
             self.members().into_iter().for_each(|node| self.cut_power(node));
@@ -121,6 +138,18 @@ fn the_coordinator_is_isolated_in_each_phase() {
 
 #[test]
 #[ignore = "long: a slow scenario"]
+fn the_coordinator_is_frozen_in_each_phase() {
+    in_each_phase(|s| s.freezes(s.coordinator()));
+}
+
+#[test]
+#[ignore = "long: a slow scenario"]
+fn the_disk_of_the_coordinator_hangs_in_each_phase() {
+    in_each_phase(|s| s.hangs_disk(s.coordinator()));
+}
+
+#[test]
+#[ignore = "long: a slow scenario"]
 fn a_source_leader_crashes_in_each_phase() {
     in_each_phase(|s| s.crashes(s.source_leader()));
 }
@@ -157,12 +186,30 @@ fn the_source_serves_again_if_the_target_is_cut_off_during_the_pause() {
         s.reaches(Pausing);
         s.run(20);
         s.while_cut_off(&REGION, || {
-            // The pause may last 30 seconds, and the coordinator is replaced when its lease has ended.
-            s.must("the pause is given up", 38_000, || s.move_phase() == Some(Copying));
+            s.must("the pause is given up", 10_000, || s.move_phase() == Some(Copying));
             s.run(2000);
             s.serves_at(C);
             assert_eq!(s.latest_move().expect("a move").pauses, 1);
         });
+        assert_eq!(s.move_ends(), Done);
+    });
+}
+
+#[test]
+#[ignore = "long: a slow scenario"]
+fn a_pause_that_cannot_finish_is_given_up_and_repeated() {
+    under_load(three_regions, &LIGHT_LOAD, |s| {
+        s.starts_move(SURVIVING);
+        s.reaches(Pausing);
+        s.during("disk-hung", &[A, B], Effect::Unreliable, || {
+            s.hang(Writer::Shards, &[A, B]);
+            s.must("the pause is given up", 31_000, || s.move_phase() == Some(Reverting));
+            assert!(s.readiness(C).is_err_and(|why| why.contains("paused for a move")), "{:?}", s.readiness(C));
+            s.hang(Writer::Shards, &[]);
+        });
+        s.reaches(Copying);
+        s.run(2000);
+        s.serves_at(C);
         assert_eq!(s.move_ends(), Done);
     });
 }

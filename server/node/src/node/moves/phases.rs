@@ -55,6 +55,7 @@ impl Coordinator {
         let is_done = tokio::select! {
             () = self.work_until_done() => true,
             () = sleep(PAUSE_LIMIT * pauses), if phase == MovePhase::Pausing => false,
+            () = self.target_lost(), if phase == MovePhase::Pausing => false,
             never = self.report_regularly() => match never {},
         };
         // Clients would wait for a report at the end of a pause.
@@ -62,6 +63,14 @@ impl Coordinator {
             self.propose(MoveChange::Report(step, self.report())).await;
         }
         self.propose(if is_done { MoveChange::Advance(step) } else { MoveChange::Revert(step) }).await;
+    }
+
+    /// Returns when the new home has lost its majority. Clients need not wait for the time limit of such a pause.
+    async fn target_lost(&self) {
+        let cell = self.moving.target.cell();
+        let mut views = self.admin.metadata.watch();
+        _ = views.wait_for(|view| cell != CellId::CLUSTER && view.lacks_majority(cell)).await;
+        self.progress.lock().set_obstacle("too few nodes of the new home are live");
     }
 
     async fn work_until_done(&self) {
