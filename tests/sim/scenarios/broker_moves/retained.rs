@@ -49,13 +49,12 @@ fn cells_with_different_times_keep_lifetimes_and_the_order_of_writes() {
 #[ignore = "long: a further scenario"]
 fn qos_0_messages_that_only_one_node_has_are_moved() {
     scene_of(one_region, |s| {
-        let messages = [A, B, C].map(|node| {
-            let topic = format!("r/{node}");
+        let messages = [(A, "r/a"), (B, "r/b"), (C, "r/c")].map(|(node, topic)| {
             let broker = s.broker(node);
             let store = s.machine(node).look(|parts| Some(parts.stores.as_ref()?.retained.clone())).expect("it runs");
-            let message = retain(&s, &topic, None);
-            let mut record = store.record(broker, &topic).expect("the disk works").expect("it is stored");
-            retain(&s, &topic, None);
+            let message = retain(&s, topic, None);
+            let mut record = store.record(broker, topic).expect("the disk works").expect("it is stored");
+            retain(&s, topic, None);
             // As if the first message was published again, and lost on its way to the other nodes.
             record.stamp.time = store.next_time();
             store.copy(&[Write { broker, topic: topic.into(), record }]);
