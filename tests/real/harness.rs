@@ -243,9 +243,14 @@ impl Talker {
         found.unwrap_or_else(|| panic!("no line with {text:?} after {before:?}"))
     }
 
-    /// Sends SIGINT, as Ctrl-C does, and waits until the program ends. Returns whether it succeeded.
-    pub async fn interrupt(mut self) -> bool {
+    /// Sends SIGINT.
+    pub fn press_ctrl_c(&self) {
         signal(self.child.id().expect("it runs") as i32, Signal::INT);
+    }
+
+    /// The same, and waits until the program ends. Returns whether it succeeded.
+    pub async fn interrupt(mut self) -> bool {
+        self.press_ctrl_c();
         timeout(DEADLINE, self.child.wait()).await.expect("ends by the deadline").is_ok_and(|status| status.success())
     }
 

@@ -65,7 +65,8 @@ async fn interrupt_and_cancel(cluster: &Cluster) {
     let mut waiting = start();
     interrupted.line("ing: ").await;
     waiting.line("ing: ").await;
-    assert!(!interrupted.interrupt().await);
+    interrupted.press_ctrl_c();
+    interrupted.line("the move continues").await;
     let metrics = get(&cluster.info().node(1).http, "/metrics").await.expect("answers");
     json_of(cluster, &format!("{MOVE} --cancel --no-wait")).await;
     cluster.resume(frozen);
