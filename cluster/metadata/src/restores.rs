@@ -20,7 +20,7 @@ use super::keys::{self, Key, KeyState, MAX_KEYS, NewKey};
 use super::links::{Link, Remote};
 use super::outcome::{Created, Outcome, Refused};
 use super::state::State;
-use super::{moves, trust};
+use super::{homes, moves, trust};
 
 /// The ID that a broker had before its first restore. The IDs of its credentials have a checksum of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -134,9 +134,16 @@ fn begin(state: &mut State, cx: Cx, id: BrokerId, new: &NewRestore) -> Result<()
     let saved = &new.broker;
     let from = Restored { original: saved.original_id(), source: saved.id, backup_at: new.backup_at };
     make_room(state, cx, from)?;
+    if let Some(home) = &saved.settings.home {
+        homes::prepare(state, cx, home).map_err(|refused| {
+            let message = format!("{refused}; --home or --no-home replaces the home {}", home.region);
+            Refused { message, ..refused }
+        })?;
+    }
     brokers::create(state, cx, id, saved.namespace, &saved.name, &saved.settings, &new.spare_keys)?;
     for domain in &saved.domains {
-        domains::run(state, cx, id, &DomainChange::Add(domain.clone()))?;
+        domains::run(state, cx, id, &DomainChange::Add(domain.clone()))
+            .map_err(|refused| Refused { message: format!("{refused}; see --without-domains"), ..refused })?;
     }
     let created = brokers::existing(state, id)?.clone();
     let mut broker = Broker {

@@ -56,7 +56,7 @@ impl ShardState {
         }
         let is_new = self.give_new_ids(&mut entry);
         match entry {
-            BackupEntry::Session { .. } | BackupEntry::Will { .. } | BackupEntry::Partition { .. } if !is_new => {}
+            BackupEntry::Session { .. } | BackupEntry::Partition { .. } if !is_new => {}
             BackupEntry::Will { epoch, delay, message, .. } => {
                 // Even a will without a delay must wait for the gate.
                 let delay = if self.sessions.contains_key(&key) { delay } else { 0 };

@@ -58,7 +58,9 @@ pub async fn begin_restore(call: Call, r: admin::BeginRestoreRequest) -> ApiResu
             .setting("trust", r.trust.then_some(true))
     };
     let caller = call.change(OPERATOR, RESTORE, &r.request_id, about).await?;
-    let namespace = caller.namespace(&namespace)?.id;
+    let missing =
+        |error: ApiError| ApiError::not_found(format!("{}; create it, or use --new-namespace", error.message));
+    let namespace = caller.namespace(&namespace).map_err(missing)?.id;
     check_totals(&caller, namespace, &r)?;
 
     let id = BrokerId(caller.rng.u128());
