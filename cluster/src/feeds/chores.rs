@@ -15,7 +15,7 @@ use rookery_base::clock::{Moment, UnixMillis};
 use rookery_base::consensus::BoxFuture;
 use rookery_base::ids::{BrokerId, GroupId, LogIndex, QueueId, SessionId, SessionName};
 use rookery_base::level::Level;
-use rookery_shard::{BrokerTerms, ClaimKey, Command, Lifetime, Reading, SessionTerms, Trim};
+use rookery_shard::{BrokerTerms, ClaimKey, Command, Lifetime, Reading, SessionTerms, ShardState, Trim};
 use rookery_storage::messages::{Amount, Key, MessageStore};
 use tokio::time::sleep;
 
@@ -96,7 +96,12 @@ pub(super) async fn run(feeds: Feeds) {
                 }
                 for (shard, replica) in replicas.into_iter().filter(|(shard, _)| config.consensus.status(*shard).leads) {
                     replica.source.set_usage(config.clock.now(), replica.read(|state| state.queue_usage().clone()));
+                    replica.source.end_links_of(|node| config.meta.has_ended(node));
                     replica.source.dispatch(|dispatchers| dispatchers.tick());
+                    // The pause of a move waits for these queues.
+                    if replica.read(ShardState::has_closed_gate) {
+                        watch_abandoned(&replica);
+                    }
                     let full = feeds.0.pressure.lock().full_brokers();
                     let work = |memory| lead(config.clone(), shard, replica, full, memory).boxed();
                     running.extend(idle.remove(&shard).map(work));
@@ -152,6 +157,7 @@ async fn lead(
         memory.terms_as_of = None;
         named::follow_metadata(&config, shard, &replica, &mut memory.agreed).await;
         end_sessions(&config, shard, &replica).await;
+        watch_abandoned(&replica);
         memory.unused = sweep_shared(&config, shard, &replica, &memory.unused).await;
     }
     Done::Shard(shard, memory)
@@ -278,6 +284,18 @@ async fn end_sessions(config: &FeedsConfig, shard: GroupId, replica: &Replica) {
     }
 }
 
+/// Finds the shared queues that still count as served, because their members left under an earlier leader.
+fn watch_abandoned(replica: &Replica) {
+    replica.read(|state| {
+        for (share, shared) in state.shared_queues() {
+            let is_served = state.queue(shared.id).is_some_and(|queue| queue.is_served());
+            if is_served && !replica.source.dispatch(|dispatchers| dispatchers.has_members(share)) {
+                replica.source.dispatch(|dispatchers| dispatchers.watch(share.clone()));
+            }
+        }
+    });
+}
+
 /// Removes the shared queues that have been `unused` since the last sweep, unless connected members still empty them.
 /// Returns those that are unused now.
 async fn sweep_shared(
@@ -291,10 +309,6 @@ async fn sweep_shared(
         for (share, shared) in state.shared_queues() {
             let Some(queue) = state.queue(shared.id) else { continue };
             let has_consumers = replica.source.dispatch(|dispatchers| dispatchers.has_members(share));
-            if queue.is_served() && !has_consumers {
-                // Its members have left while an earlier leader dispatched to them.
-                replica.source.dispatch(|dispatchers| dispatchers.watch(share.clone()));
-            }
             if shared.members.is_empty() && !state.partitions().contains_key(share) {
                 let is_over = unused.contains(share) && (!has_consumers || queue.size().messages == 0);
                 ended.extend(is_over.then(|| Command::EndShared(share.clone())));

@@ -123,6 +123,16 @@ impl Readers {
         }
     }
 
+    /// Ends the links of ended incarnations. A node that is cut off or has lost power does not close them, and its
+    /// consumers would keep their jobs until the connection times out.
+    pub(super) fn end_links_of(&mut self, has_ended: impl Fn(Incarnation) -> bool) {
+        let ended = Vec::from_iter(self.links.iter().filter(|(_, it)| has_ended(it.node)).map(|(link, _)| *link));
+        for link in &ended {
+            self.end_link(*link);
+        }
+        self.woken.extend(ended);
+    }
+
     /// Whether each of these nodes has said which jobs its consumers have.
     pub(super) fn has_heard_from(&self, nodes: &[Incarnation]) -> bool {
         nodes.iter().all(|node| self.links.values().any(|link| link.node == *node && link.asked.is_some()))

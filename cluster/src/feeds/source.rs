@@ -223,6 +223,11 @@ impl Source {
         readers.knows_consumers || !readers.has_links()
     }
 
+    /// See [`Readers::end_links_of`].
+    pub(super) fn end_links_of(&self, has_ended: impl Fn(Incarnation) -> bool) {
+        self.change(|readers| readers.end_links_of(has_ended));
+    }
+
     /// See [`Readers::confirm_jobs`].
     pub(super) fn confirm_jobs(&self, is_known: bool) {
         self.change(|readers| readers.confirm_jobs(is_known));

@@ -36,6 +36,11 @@ impl ShardState {
         self.transfers.get(&broker).map_or(Gate::Open, |transfer| transfer.gate)
     }
 
+    /// Whether the gate of any broker is [`Gate::Closed`].
+    pub fn has_closed_gate(&self) -> bool {
+        self.transfers.values().any(|transfer| transfer.gate == Gate::Closed)
+    }
+
     pub(crate) fn gate_of_queue(&self, id: QueueId) -> Gate {
         self.queue(id).map_or(Gate::Open, |queue| self.gate(queue.owner.broker))
     }

@@ -60,6 +60,8 @@ impl Scene {
     fn crashes(&self, node: Node) {
         self.during("kill-one", &[node], Effect::Down, || {
             self.crash(node);
+            let is_paused = || self.move_phase().is_some_and(MovePhase::is_paused);
+            self.must("a crash prolongs a pause only briefly", 5000, || !is_paused());
             self.move_ends();
         });
     }

@@ -59,6 +59,22 @@ fn what_a_member_of_a_dead_node_has_not_acknowledged_goes_to_another() {
     });
 }
 
+/// Its connections to the shard's leader stay open.
+#[test]
+#[ignore = "long: a further scenario"]
+fn what_a_member_of_an_isolated_node_has_not_acknowledged_goes_to_another_when_its_lease_ends() {
+    scene(|s| {
+        let mute = s.kept_member("gil", A, AtLeastOnce);
+        s.conn_mut(mute).is_mute = true;
+        let messages = s.many(s.up("ann", B), 10);
+        s.must("it has them", 1000, || s.got(mute) == messages);
+        let other = s.kept_member("hal", B, AtLeastOnce);
+        s.isolate(A);
+        s.must("the other has them", 12_000, || s.got(other) == messages);
+        s.end();
+    });
+}
+
 /// MQTT 5 §4.8.2: a QoS 2 message that was sent to one member goes to no other.
 #[test]
 #[ignore = "cluster: a further scenario"]
