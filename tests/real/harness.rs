@@ -95,9 +95,14 @@ pub async fn three() -> Running {
 
 /// Three nodes in one region.
 pub async fn three_in(region: &str) -> Running {
-    let folder = few_shards_in(region);
-    std::fs::write(folder.join("regions"), region).expect("is written");
-    start_in(Path::new(PROGRAM), &folder, 3).await
+    with_few_shards_in(3, &[region]).await
+}
+
+/// As [`in_regions`], with [`FEW_SHARDS`].
+pub async fn with_few_shards_in(nodes: u64, regions: &[&str]) -> Running {
+    let folder = few_shards_in(regions[0]);
+    std::fs::write(folder.join("regions"), regions.join("\n")).expect("is written");
+    start_in(Path::new(PROGRAM), &folder, nodes).await
 }
 
 /// A cluster with this many nodes.

@@ -8,12 +8,20 @@ const { NO_PINGS, RELIABLE, connect, dev, hub, listen, node, rookery, until } = 
 /** With one node in each region, a home must survive its region. */
 const SURVIVES = dev.nodes.length === 3;
 const GOALS = [SURVIVES ? "--home eu --survive region" : "--home eu", "--no-home"];
+const DEADLINE_MS = 60_000;
+const PACKET_ID_NOT_FOUND = 0x92;
 
 const cli = (words) => rookery(...words.split(" "), "--namespace", dev.namespace);
 const move = (broker, goal) => cli(`broker move ${broker} ${goal} --timeout 3m`);
 const issue = async (broker, id) => (await cli(`broker issue ${broker} --client-id ${id}`))[id];
 const upTo = (last) => Array.from({ length: last }, (_, n) => n + 1);
 const distinct = (all) => [...new Set(all)];
+
+/** Waits until the list that `got` returns has `item`. */
+function receives(name, got, item) {
+  const deadline = AbortSignal.timeout(DEADLINE_MS);
+  return until(() => got().includes(item) || (deadline.aborted && assert.fail(`${name} lacks ${item}: ${got()}`)));
+}
 
 /** A client with a persistent session that reconnects at once. */
 async function device(t, broker, clientId, at, filter, qos) {
@@ -93,7 +101,7 @@ test("clients reconnect once, and no feature loses a message", async (t) => {
     consumer: () => distinct(own.consumer.got()),
     stream: () => distinct(events),
   };
-  const caughtUp = (last) => until(() => Object.values(readers).every((got) => got().includes(last)));
+  const caughtUp = (last) => Promise.all(Object.entries(readers).map(([name, got]) => receives(name, got, last)));
 
   const acknowledged = [];
   const posts = count(t, async (number) => {
@@ -102,7 +110,9 @@ test("clients reconnect once, and no feature loses a message", async (t) => {
     if (response.ok) acknowledged.push(number);
     await response.text();
   });
-  const numbers = count(t, (number) => own.sender.client.publishAsync("n", `${number}`, { qos: 2 }));
+  // A repeated PUBREL may get this code, which MQTT.js reports as an error. It is none (MQTT 5 §3.7.2.1).
+  const wasReleased = (error) => assert.equal(error.code, PACKET_ID_NOT_FOUND);
+  const numbers = count(t, (number) => own.sender.client.publishAsync("n", `${number}`, { qos: 2 }).catch(wasReleased));
   await caughtUp(1);
   for (const goal of GOALS) {
     await move("moved", goal);
@@ -110,7 +120,7 @@ test("clients reconnect once, and no feature loses a message", async (t) => {
   }
   const [last, lastPost] = await Promise.all([numbers.stop(), posts.stop()]);
   await caughtUp(last);
-  await until(() => own.far.got().includes(lastPost));
+  await receives("far", own.far.got, lastPost);
 
   for (const [name, got] of Object.entries(readers)) assert.deepEqual({ [name]: got() }, { [name]: upTo(last) });
   const posted = own.far.got().filter((number) => acknowledged.includes(number));
@@ -124,7 +134,7 @@ test("clients reconnect once, and no feature loses a message", async (t) => {
     assert.doesNotMatch(JSON.stringify(link), /has lost/);
   }
   const replay = await device(t, "moved", "replay", 1, "$replay/jobs/first", 1);
-  await until(() => replay.got().includes(last));
+  await receives("the replay", replay.got, last);
   assert.deepEqual(replay.got(), upTo(last));
 });
 
@@ -178,15 +188,15 @@ test("reliable clients of a hub recover, and each other one is disconnected once
   });
   for (const goal of GOALS) {
     await move("chat", goal);
-    const next = numbers.last() + 1;
-    await until(() => got.includes(next));
+    await receives("ann", () => got, numbers.last() + 1);
   }
   const last = await numbers.stop();
-  await until(() => got.includes(last));
+  await receives("ann", () => got, last);
   const received = got.filter((number) => accepted.includes(number));
   assert.deepEqual(received, accepted);
   assert.ok(!ended.includes("ann"));
   await made.service(1).closeAllConnections();
-  await until(() => ended.length >= 3);
-  assert.deepEqual(ended.sort(), ["absent", "ann", "plain"]);
+  const users = ["absent", "ann", "plain"];
+  for (const user of users) await receives("the handler", () => ended, user);
+  assert.deepEqual(ended.sort(), users);
 });
