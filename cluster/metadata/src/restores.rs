@@ -204,6 +204,10 @@ fn finish(state: &mut State, cx: Cx, id: BrokerId) -> Result<(), Refused> {
     let restore = state.running_restore(id)?;
     state.restores.running.remove(&id);
     let broker = brokers::existing(state, id)?.clone();
+    for link in Vec::from_iter(state.links_of(id).cloned()) {
+        let remote = entries::remote_of(state, &link, restore)?;
+        state.links.insert((id, link.id), Arc::new(Link { remote, ..Link::clone(&link) }));
+    }
     reconnect_links(state, &broker, restore);
     deleted::keep_unrestored(state, &broker, restore);
     // A waiting client may have been checked before its revocation arrived.
@@ -222,7 +226,7 @@ fn reconnect_links(state: &mut State, broker: &Broker, restore: RunningRestore) 
         let Remote::Broker(other) = link.remote else { return false };
         state.broker(other).is_none() && (broker.was_restored_from(other) || deleted.is_some_and(|it| it.id == other))
     };
-    let links = state.links().filter(|link| link.broker != broker.id && led_here(link) && is_allowed(link));
+    let links = state.links().filter(|link| !state.is_restoring(link.broker) && led_here(link) && is_allowed(link));
     for link in Vec::from_iter(links.map(|link| Link { remote: Remote::Broker(broker.id), ..Link::clone(link) })) {
         state.links.insert((link.broker, link.id), Arc::new(link));
     }

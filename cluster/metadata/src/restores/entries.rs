@@ -52,8 +52,9 @@ pub(super) fn add(
         Entry::Push(push) => unless_repeated(pushes::restore_checked(state, push))?,
         Entry::Queue(queue) => unless_repeated(queues::restore_checked(state, cx, queue))?,
         Entry::Link(link) => {
-            let link = Link { remote: remote_of(state, link, restore)?, ..link.clone() };
-            unless_repeated(links::restore_checked(state, &link))?;
+            // It keeps the old ID until the end. Discarding this attempt would delete its queue at the other broker.
+            remote_of(state, link, restore)?;
+            unless_repeated(links::restore_checked(state, link))?;
         }
         Entry::Ingest(saved) => {
             if let IngestEntry::Record(ingest) = saved {
@@ -95,7 +96,7 @@ fn add_trust(state: &mut State, cx: Cx, saved: &BrokerTrust) {
 }
 
 /// The other broker of a link may have been restored too, and have a new ID.
-fn remote_of(state: &State, link: &Link, restore: RunningRestore) -> Result<Remote, Refused> {
+pub(super) fn remote_of(state: &State, link: &Link, restore: RunningRestore) -> Result<Remote, Refused> {
     let Remote::Broker(id) = link.remote else { return Ok(link.remote.clone()) };
     let found = state.broker(id).or_else(|| state.brokers().find(|it| it.was_restored_from(id)));
     // An unfinished restore may be replaced. It connects this link when it finishes.
