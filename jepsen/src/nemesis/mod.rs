@@ -49,6 +49,8 @@ pub struct Nemesis<'a> {
     dice: Dice,
     /// Notified when an overload fault reaches its highest load.
     peak: Notify,
+    /// Notified whenever brokers begin to move.
+    move_begins: Notify,
     /// The nodes whose process or disk a fault holds. No second fault may touch them.
     taken: RefCell<BTreeSet<Node>>,
 }
@@ -73,6 +75,7 @@ impl<'a> Nemesis<'a> {
             plan,
             dice,
             peak: Notify::new(),
+            move_begins: Notify::new(),
             taken: RefCell::default(),
         }
     }
@@ -89,6 +92,10 @@ impl<'a> Nemesis<'a> {
                 }
                 let Some(second) = step.second else { return Ok(()) };
                 sleep(step.hold / 3).await;
+                if step.fault.action == Action::Procedure(Procedure::Move) && !self.cluster.awaits_upgrade() {
+                    self.move_begins.notified().await;
+                    sleep(self.moment_in_move()).await;
+                }
                 self.inject(second, step.hold).await
             };
             tokio::try_join!(self.inject(step.fault, step.hold), second)?;

@@ -84,6 +84,7 @@ impl Nemesis<'_> {
         let detail = format!("{} to {to}", brokers.join(", "));
         // Without an effect, a move excuses no violation.
         let number = self.begin(kind, Hit { nodes: Vec::new(), effect: Effect::None, detail });
+        self.move_begins.notify_waiters();
         try_join_all(brokers.iter().map(|it| self.move_one(it, target, may_cancel && self.dice.one_in(4)))).await?;
         self.end(number);
         Ok(())
@@ -137,7 +138,7 @@ impl Nemesis<'_> {
     /// Tries to cancel a move after a moment. Returns whether that was in time.
     async fn cancel_move(&self, broker: &str) -> Result<bool> {
         let env = &self.stage.env;
-        sleep(self.dice.millis(0..1000 * u64::from(self.plan.regions))).await;
+        sleep(self.moment_in_move()).await;
         let request = CancelBrokerMoveRequest {
             namespace: env.namespace.clone(),
             broker: broker.to_owned(),
@@ -148,6 +149,11 @@ impl Nemesis<'_> {
             answer => Ok(answer.is_ok()),
         };
         until(&format!("cancel the move of the broker {broker}"), cancel).await
+    }
+
+    /// A random time after the beginning of a move, at which it is likely to be under way.
+    pub(super) fn moment_in_move(&self) -> Duration {
+        self.dice.millis(if self.plan.regions > 1 { 0..3000 } else { 0..500 })
     }
 
     fn request_id(&self) -> String {
