@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use rookery_base::clock::SystemClock;
 use rookery_base::consensus::{Applied, BoxFuture, Consensus, GroupStatus, ProposeError, Replicated};
 use rookery_base::distance::RoundTrip;
-use rookery_base::ids::{AccountId, ClusterId, GroupId, IncarnationNumber, LogIndex, NodeId, TokenId};
+use rookery_base::ids::{AccountId, CellId, ClusterId, GroupId, IncarnationNumber, LogIndex, NodeId, TokenId};
 use rookery_base::rng::SystemRng;
 use rookery_broker::budgets::Budgets;
 use rookery_broker::core::Settings;
@@ -144,6 +144,9 @@ impl Everywhere for Others {
         }
         let answer = if *self.deaf.lock() { Err(vec![NodeId(2)]) } else { Ok(()) };
         Box::pin(async { answer })
+    }
+    fn in_home(&self, _: CellId, _: LogIndex) -> BoxFuture<'_, bool> {
+        Box::pin(async { true })
     }
 }
 

@@ -6,7 +6,7 @@ use crate::resources::catalog;
 use crate::resources::definitions::Model;
 
 /// The routes that change something, but no setting of a tenant.
-const NOT_DEFINED: [&str; 5] = [
+const NOT_DEFINED: [&str; 6] = [
     // Messages and connections.
     "removeFromBacklog purgeBacklog retryDeadLetters purgeQueue deleteRetained disconnectClient rebuildIngestView",
     // Credentials and keys that the cluster generates.
@@ -14,6 +14,8 @@ const NOT_DEFINED: [&str; 5] = [
      createIngestKey deleteIngestKey",
     // A file identifies resources by name, and may cover only some tenants.
     "renameNamespace freeNamespaceName freeBrokerName deleteNamespace deleteAccount",
+    // A move disconnects clients, so no file starts one.
+    "moveBroker cancelBrokerMove",
     // The cluster.
     "removeMember drainMember undrainMember recoverShards updateCluster createJoinToken changeSealingKey rotateCa",
     // Its administrators.
