@@ -1,10 +1,11 @@
 //! Moves a broker to other shards ([why](../../../docs/internals/moves.md)). The metadata has the phase of each move.
 //! One node, the coordinator, does the work of that phase and then proposes the next.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use rookery_base::clock::UnixMillis;
-use rookery_base::ids::{BrokerId, LogIndex, NodeId};
+use rookery_base::ids::{BrokerId, CellId, LogIndex, NodeId};
 use rookery_base::topics::rendezvous;
 use serde::{Deserialize, Serialize};
 
@@ -130,6 +131,8 @@ pub enum MoveChange {
     Revert(LogIndex),
     /// The progress of the phase with this step.
     Report(LogIndex, MoveProgress),
+    /// Cancels the move in the phase with this step, for this reason.
+    GiveUp(LogIndex, String),
 }
 
 impl State {
@@ -196,6 +199,7 @@ pub(super) fn run(state: &mut State, cx: Cx, broker: BrokerId, change: &MoveChan
                 enter(state, cx, moving, MovePhase::Reverting);
             }
         }
+        MoveChange::GiveUp(step, reason) => cancel(state, cx, |it| it.broker == broker && it.step == *step, reason),
         MoveChange::Report(step, progress) => {
             let moving = BrokerMove { progress: progress.clone(), ..at_step(state, broker, *step)? };
             state.moves.insert(broker, Arc::new(moving));
@@ -349,6 +353,27 @@ pub(super) fn cancel(state: &mut State, cx: Cx, is_affected: impl Fn(&BrokerMove
         moving.cancelled = Some(reason.to_owned());
         let next = if moving.phase.is_paused() { MovePhase::Reverting } else { MovePhase::Discarding };
         enter(state, cx, moving, next);
+    }
+}
+
+/// Shards of these cells go back to an earlier state, in which a gate may be closed or a copy staged. So moves repeat their
+/// last phases there. Those before the switch are cancelled, because a source may use its latest IDs and positions again.
+pub(super) fn after_recovery(state: &mut State, cx: Cx, cells: &BTreeSet<CellId>) {
+    let is_recovered = |shards: &BrokerShards| cells.contains(&shards.cell());
+    let is_affected = |moving: &BrokerMove| is_recovered(&moving.source) || is_recovered(&moving.target);
+    cancel(state, cx, is_affected, "shards were recovered");
+    let affected = state.moves.values().filter(|it| is_affected(it) && state.broker(it.broker).is_some());
+    for moving in Vec::from_iter(affected.map(|it| BrokerMove::clone(it))) {
+        let phase = match moving.phase {
+            MovePhase::Done | MovePhase::Cleaning if is_recovered(&moving.target) => MovePhase::Switching,
+            MovePhase::Cancelled | MovePhase::Discarding if moving.pauses > 0 && is_recovered(&moving.source) => {
+                MovePhase::Reverting
+            }
+            MovePhase::Done => MovePhase::Cleaning,
+            MovePhase::Cancelled => MovePhase::Discarding,
+            phase => phase,
+        };
+        enter(state, cx, moving, phase);
     }
 }
 

@@ -83,11 +83,7 @@ fn begin(
     {
         super::homes::dissolve(state, cx, &home);
     }
-    // A recovered shard may give its latest IDs and positions to other sessions and messages.
-    super::moves::cancel(state, cx, |_| !sources.is_empty(), "shards were recovered");
-    if !sources.is_empty() {
-        super::restores::abort_all(state, cx);
-    }
+    super::moves::after_recovery(state, cx, &sources.keys().map(|group| group.cell()).collect());
     state.recovery.sources.retain(|_, source| !lost.contains(source));
     for (group, source) in sources {
         // A source that was chosen earlier may have begun already.

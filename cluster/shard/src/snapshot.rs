@@ -223,6 +223,7 @@ impl ShardState {
         state.restore_owners(owners);
         state.restore_notes(notes);
         state.transfers = transfers;
+        state.note_arriving();
         state.count_all();
         state.count_identities();
         state.restore_restrictions(restrictions);

@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use imbl::{OrdMap, OrdSet};
-use rookery_base::ids::{BrokerId, Epoch, Incarnation, IncarnationNumber, NodeId, Sequence, SessionId};
+use rookery_base::ids::{BrokerId, Epoch, Incarnation, IncarnationNumber, NodeId, QueueId, Sequence, SessionId};
 use rookery_base::level::Level;
+use rookery_storage::messages::Ranges;
 use serde::{Deserialize, Serialize};
 
 use super::notes::Notes;
@@ -54,6 +55,8 @@ pub struct ShardState {
     pub(super) notes: Notes,
     /// The brokers that move to or from this shard.
     pub(super) transfers: Transfers,
+    /// See [`ShardView::arriving`]. Derived from `transfers`.
+    pub(super) arriving: Ranges<QueueId>,
     /// The queues of sessions and shared subscriptions.
     pub(super) queues: Queues,
     /// Their subscriptions, by topic. Derived from `sessions`.
@@ -190,6 +193,8 @@ pub struct ShardView {
     pub epoch: Epoch,
     /// IDs of all sessions.
     pub sessions: OrdSet<SessionId>,
+    /// The IDs that are reserved for sessions of moving brokers. Other shards may name them before they are installed.
+    pub arriving: Ranges<QueueId>,
     /// Wills to be published, each with the epoch of the connection that left it.
     pub firing: OrdMap<(ClaimKey, Epoch), Bytes>,
     /// Hybrid times of these wills, where the message is retained and a worker has chosen its time.
@@ -231,7 +236,7 @@ impl ShardView {
 
     /// Whether the session has ended. False for a session that may have begun after this view.
     pub fn is_over(&self, session: SessionId) -> bool {
-        session.0 <= self.epoch.0 && !self.sessions.contains(&session)
+        session.0 <= self.epoch.0 && !self.sessions.contains(&session) && !self.arriving.contains(session.into())
     }
 }
 
@@ -306,6 +311,7 @@ impl ShardState {
             expired: self.expired.clone(),
             epoch: self.last_epoch,
             sessions: self.names.clone(),
+            arriving: self.arriving.clone(),
             firing: self.firing.clone(),
             will_times: self.will_times.clone(),
             awaited_wills: self.awaited_wills.clone(),

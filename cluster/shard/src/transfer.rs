@@ -67,6 +67,8 @@ pub enum TransferAction {
     Stage(GroupId, Box<Batch>),
     /// Sets the gate, unless it has had a later state in this step. Answered by [`TransferOutcome::Quiet`].
     SetGate(Gate),
+    /// Opens the gate after a pause, and gives the clients time to return. Answered by [`TransferOutcome::Quiet`].
+    Resume,
     /// Lists the sessions and shared queues that the broker's state refers to, after this name. Answered by
     /// [`TransferOutcome::References`].
     References(Option<SessionName>),
@@ -145,6 +147,10 @@ impl ShardState {
                 transfer.set_gate(gate);
                 TransferOutcome::Quiet(self.is_quiet(broker))
             }
+            TransferAction::Resume => {
+                self.resume(broker);
+                TransferOutcome::Quiet(self.is_quiet(broker))
+            }
             TransferAction::References(after) => self.references(broker, after),
             TransferAction::LookUp(names) => TransferOutcome::Found(transfer.look_up(&names)),
             TransferAction::Rename(names) => {
@@ -172,8 +178,14 @@ impl ShardState {
                 TransferOutcome::Finished(self.drop_staged(broker))
             }
         };
+        self.note_arriving();
         self.queues.note_command();
         Ok(Outcome::Transfer(Box::new(outcome)))
+    }
+
+    /// Brings `arriving` up to date.
+    pub(crate) fn note_arriving(&mut self) {
+        self.arriving = self.transfers.values().flat_map(|it| it.staged.values()).map(|it| it.ids.clone()).collect();
     }
 
     /// Whether the shard has a staged copy of the broker, or holds it still.

@@ -31,8 +31,8 @@ const HANDLERS: &[&str] = &[
     "resume",
     "from_shard",
     "roster",
-    "connect",
     "home",
+    "connect",
     "ingest",
     "publish",
     "will",
@@ -40,6 +40,7 @@ const HANDLERS: &[&str] = &[
     "hook",
     "read",
     "turns",
+    "pause",
     "tick",
     "mod",
 ];

@@ -42,7 +42,7 @@ const IN_0_3_0: &[(&str, &str)] = &[
     ("LinkPatch", "clean_session copies_retained is_state_local remote rules state_topic"),
     ("ListHead", "number received"),
     ("Maintenance", "Backup CountAgain StopCounting"),
-    ("MoveChange", "Advance Begin Cancel Report Revert"),
+    ("MoveChange", "Advance Begin Cancel GiveUp Report Revert"),
     ("MoveProgress", "messages obstacle retained sessions"),
     ("NamedQueue", "options updates"),
     ("NewRestore", "backup_at broker cluster is_trusted spare_keys undoes_revocations"),

@@ -248,3 +248,33 @@ fn watchers_get_one_change_for_each_phase_and_none_for_progress() {
     let changes = log.state.revisions_after(start).unwrap().map(|(_, it)| (it.kind, it.event, it.broker_id));
     assert_eq!(Vec::from_iter(changes), [(RevisedKind::Broker, RevisionEvent::Updated, Some(BROKER)); 5]);
 }
+
+#[test]
+fn a_coordinator_can_give_up_only_its_own_phase() {
+    let mut log = cluster();
+    log.done(begin(home("eu")));
+    let step = moving(&log).step;
+    log.done(change(MoveChange::GiveUp(LogIndex(1), "late".into())));
+    log.done(change(MoveChange::GiveUp(step, "no room".into())));
+    assert_eq!((moving(&log).phase, moving(&log).cancelled.as_deref()), (Discarding, Some("no room")));
+}
+
+#[test]
+fn recovered_shards_repeat_the_end_of_a_move() {
+    let recover = |log: &mut Log, cell: CellId| {
+        let sources = [(cell.group(rookery_base::ids::GroupId(1)), NodeId(1))].into();
+        log.done(CommandBody::Maintenance(Maintenance::Recovery(RecoveryStep::Begin { lost: [].into(), sources })));
+        moving(log).phase
+    };
+    let mut log = cluster();
+    log.done(begin(home("eu")));
+    advance(&mut log, TO_THE_END);
+    assert_eq!(recover(&mut log, CellId::CLUSTER), Cleaning);
+    assert_eq!(recover(&mut log, CellId(1)), Switching);
+    advance(&mut log, &[Cleaning, Done]);
+    log.done(begin(None));
+    advance(&mut log, &[Pausing]);
+    log.done(change(MoveChange::Cancel));
+    advance(&mut log, &[Discarding, Cancelled]);
+    assert_eq!(recover(&mut log, CellId(1)), Reverting);
+}

@@ -1,5 +1,7 @@
 //! Holds a broker still during the pause of its move.
 
+use std::collections::BTreeSet;
+
 use rookery_base::ids::{BrokerId, Epoch, QueueId};
 use serde::{Deserialize, Serialize};
 
@@ -8,6 +10,8 @@ use crate::{ClaimKey, Command, NoteAction, NoteCommand, Queue, ShardState, Stage
 
 /// A timer that is due while the gate is not open is set again for so many milliseconds.
 const POSTPONED_MILLIS: u64 = 1000;
+/// After a pause, no session expires and no delayed will is published for so many milliseconds.
+const RETURN_MILLIS: u64 = 30_000;
 
 /// What a shard does for a broker. Within one step of a move, the gate changes only in this order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -48,6 +52,30 @@ impl ShardState {
     /// The later shard time for a due timer of this broker, if the timer must wait.
     pub(crate) fn postponed(&self, broker: BrokerId) -> Option<u64> {
         self.time.checked_add(POSTPONED_MILLIS).filter(|_| self.gate(broker) != Gate::Open)
+    }
+
+    /// Opens the gate. The pause has used up the timers of clients that could not connect, so these are extended.
+    pub(super) fn resume(&mut self, broker: BrokerId) {
+        let Some(transfer) = self.transfers.get_mut(&broker) else { return };
+        let was_open = transfer.gate == Gate::Open;
+        transfer.set_gate(Gate::Open);
+        if was_open {
+            return;
+        }
+        let earliest = self.time.saturating_add(RETURN_MILLIS);
+        let due_earlier = |timers: &BTreeSet<(u64, ClaimKey)>| {
+            let keys = timers.iter().take_while(|(at, _)| *at < earliest).map(|(_, key)| key);
+            Vec::from_iter(keys.filter(|key| key.broker == broker).cloned())
+        };
+        for key in due_earlier(&self.ending) {
+            self.schedule_end(&key, Some(earliest));
+        }
+        for key in due_earlier(&self.due) {
+            if let Some(mut will) = self.take_due(&key) {
+                will.at = earliest;
+                self.put_due(&key, will);
+            }
+        }
     }
 
     /// Whether a gate refuses this whole command. Its proposer would otherwise rely on a change that the target lacks.

@@ -91,7 +91,12 @@ impl Staging {
     /// Removes a queue. Returns its new ID and its record.
     pub fn take(&mut self, origin: QueueId) -> Option<(QueueId, Record<'static>)> {
         let queue = self.queues.remove(&origin)?;
-        let record = Record::decode(&queue.record)?;
+        let mut record = Record::decode(&queue.record)?;
+        // A shard that was recovered from an old replica may install an unfinished copy. A missing message would stop its queue.
+        if queue.held.count() != queue.waiting {
+            let missing = record.queue.waiting().without(&queue.held);
+            record.queue.to_mut().finish(&missing, 0);
+        }
         self.size.sessions -= u64::from(record.session().is_some());
         self.size.messages -= queue.held.count();
         Some((queue.id, record))

@@ -122,6 +122,34 @@ fn a_staged_copy_gets_no_publishes_and_counts_against_no_limit() {
 }
 
 #[test]
+fn a_staged_session_has_not_ended() {
+    let [mut source, mut target] = shards();
+    let name = SessionName { shard: SOURCE, id: source.offline_subscriber("c").session };
+    target.copy_from(COPYING, SOURCE, &source);
+    let TransferOutcome::Found(found) = target.transfer(COPYING, TransferAction::LookUp(vec![name])) else { panic!() };
+    let id = SessionId(found[0].1.0);
+    assert!(!target.state().view().is_over(id));
+    assert!(!ShardState::restore(&target.state().snapshot()).unwrap().view().is_over(id));
+    target.transfer(PAUSING, TransferAction::Finish);
+    assert!(target.state().view().is_over(id));
+}
+
+#[test]
+fn after_a_long_pause_a_client_has_time_to_return() {
+    let [mut shard] = shards();
+    shard.offline_subscriber("c");
+    shard.transfer(PAUSING, TransferAction::SetGate(Gate::Closed));
+    shard.tick_at(0);
+    shard.tick_at(100_000);
+    shard.transfer(SWITCHING, TransferAction::Resume);
+    let sessions = [100_000, 129_999, 130_000].map(|millis| {
+        shard.tick_at(millis);
+        shard.state().sessions.len()
+    });
+    assert_eq!(sessions, [1, 1, 0]);
+}
+
+#[test]
 fn a_cancelled_move_leaves_nothing_in_the_target() {
     let [mut source, mut target] = shards();
     source.offline_subscriber("c");

@@ -56,6 +56,9 @@ impl Coordinator {
             () = self.work_until_done() => true,
             () = sleep(PAUSE_LIMIT * pauses), if phase == MovePhase::Pausing => false,
             () = self.target_lost(), if phase == MovePhase::Pausing => false,
+            reason = self.lack_of_room(), if phase == MovePhase::Copying => {
+                return self.propose(MoveChange::GiveUp(step, reason)).await;
+            }
             never = self.report_regularly() => match never {},
         };
         // Clients would wait for a report at the end of a pause.
@@ -71,6 +74,16 @@ impl Coordinator {
         let mut views = self.admin.metadata.watch();
         _ = views.wait_for(|view| cell != CellId::CLUSTER && view.lacks_majority(cell)).await;
         self.progress.lock().set_obstacle("too few nodes of the new home are live");
+    }
+
+    /// Returns when the copy does not fit. If it stayed, the brokers that are being served would have no room either.
+    async fn lack_of_room(&self) -> String {
+        loop {
+            sleep(REPORT_EVERY).await;
+            if let Ok(Err(reason)) = self.target().map(|target| self.shards.check_targets(&target)) {
+                return reason;
+            }
+        }
     }
 
     async fn work_until_done(&self) {
@@ -100,7 +113,7 @@ impl Coordinator {
             MovePhase::Pausing => self.pause().await,
             MovePhase::Reverting => {
                 self.shards.set_source_gates(Gate::Closed).await?;
-                self.shards.set_source_gates(Gate::Open).await
+                self.shards.resume_sources().await
             }
             MovePhase::Switching => self.switch().await,
             MovePhase::Cleaning => {
@@ -160,7 +173,7 @@ impl Coordinator {
         if !self.moving.changes_cell() {
             self.shards.evict(Pace::Pause).await?;
         }
-        self.shards.open_targets().await
+        if self.moving.is_restore() { self.shards.open_targets().await } else { self.shards.resume_targets().await }
     }
 
     /// This node's part of the target's cell.

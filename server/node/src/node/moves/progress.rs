@@ -24,7 +24,9 @@ impl Progress {
     }
 
     pub fn set_staged(&mut self, route: (GroupId, GroupId), size: StagedSize) {
-        self.staged.insert(route, size);
+        if self.staged.insert(route, size).is_some_and(|earlier| earlier != size) {
+            self.obstacle.clear();
+        }
     }
 
     /// Returns whether it is another than before.

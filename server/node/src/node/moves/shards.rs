@@ -146,6 +146,11 @@ impl Shards {
         }
     }
 
+    /// Fails if a target has no room for more.
+    pub fn check_targets(&self, own: &NodeServices) -> Result<(), String> {
+        self.targets.iter().try_for_each(|target| check_room(own, self.broker, *target))
+    }
+
     /// Closes the source's shards, and waits until all are quiet.
     pub async fn close_sources(&self) -> Result<(), String> {
         let closed = try_join_all(self.sources.iter().map(|shard| self.close(*shard)));
@@ -162,6 +167,14 @@ impl Shards {
 
     pub async fn set_source_gates(&self, gate: Gate) -> Result<(), String> {
         self.propose_to(&self.sources, &TransferAction::SetGate(gate)).await.map(drop)
+    }
+
+    pub async fn resume_sources(&self) -> Result<(), String> {
+        self.propose_to(&self.sources, &TransferAction::Resume).await.map(drop)
+    }
+
+    pub async fn resume_targets(&self) -> Result<(), String> {
+        self.propose_to(&self.targets, &TransferAction::Resume).await.map(drop)
     }
 
     pub async fn open_targets(&self) -> Result<(), String> {
