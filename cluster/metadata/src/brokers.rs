@@ -24,7 +24,7 @@ use super::keys::{self, Key, KeyState, NewKey};
 use super::limits::{BrokerLimits, Preset};
 use super::names::Name;
 use super::outcome::{Created, Outcome, Refused};
-use super::restores::Restored;
+use super::restores::{BackupPoint, Restored};
 use super::state::State;
 use super::{former_names, namespaces};
 
@@ -112,6 +112,8 @@ pub struct Broker {
     pub domains: Vec<String>,
     /// Set if it was restored into a running cluster.
     pub restored: Option<Restored>,
+    /// The backup from which it was last restored, alone or with its cluster.
+    pub origin: Option<BackupPoint>,
 }
 
 impl Broker {
@@ -177,6 +179,7 @@ pub(super) fn create(
         past_lifetime: None,
         domains: Vec::new(),
         restored: None,
+        origin: None,
     };
     super::ceilings::lower(state, &mut broker);
     state.index.brokers.insert(place, id);

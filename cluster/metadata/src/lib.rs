@@ -120,7 +120,7 @@ pub use pushes::{
 pub use queues::{MAX_ACK_TIMEOUT_S, MAX_DELIVERIES, PARTITION_BYTES, QueueChange, QueuePatch};
 pub use recovery::RecoveryStep;
 pub use replicated::MetadataMachine;
-pub use restores::{NewRestore, OriginalId, RestoreStep, Restored, RunningRestore};
+pub use restores::{BackupPoint, NewRestore, OriginalId, RestoreStep, Restored, RunningRestore};
 pub use revisions::{MAX_REVISIONS, RevisedKind, Revision, RevisionEvent};
 pub use revocations::MAX_JTI_BYTES;
 pub use roles::{Role, TokenGrant};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use rookery_base::clock::UnixMillis;
-use rookery_base::ids::{BrokerId, ClusterId};
+use rookery_base::ids::{AccountId, BrokerId, ClusterId};
 use serde::{Deserialize, Serialize};
 
 use self::deleted::DeletedBroker;
@@ -36,6 +36,21 @@ pub struct Restored {
     pub backup_at: UnixMillis,
 }
 
+/// A moment in the history of one copy of a broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupPoint {
+    pub cluster: ClusterId,
+    /// The ID of that copy.
+    pub broker: BrokerId,
+    pub at: UnixMillis,
+}
+
+impl BackupPoint {
+    fn includes(&self, other: Self) -> bool {
+        (self.cluster, self.broker) == (other.cluster, other.broker) && other.at <= self.at
+    }
+}
+
 /// The first step of a restore.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewRestore {
@@ -50,6 +65,8 @@ pub struct NewRestore {
     pub undoes_revocations: bool,
     /// Whether the backup may have settings that reach beyond the broker's namespace.
     pub is_trusted: bool,
+    /// The broker's account in the backup.
+    pub account: Option<AccountId>,
 }
 
 /// A command of this module.
@@ -110,6 +127,17 @@ impl State {
     pub fn is_restoring(&self, broker: BrokerId) -> bool {
         self.restores.running.contains_key(&broker)
     }
+
+    /// The links of other brokers that lead to a former ID of this one.
+    pub fn links_to_former_ids(&self, broker: &Broker) -> Vec<Arc<Link>> {
+        let deleted = self.restores.deleted.get(&broker.original_id());
+        let led_here = |link: &Link| {
+            let Remote::Broker(other) = link.remote else { return false };
+            self.broker(other).is_none()
+                && (broker.was_restored_from(other) || deleted.is_some_and(|it| it.had_id(other)))
+        };
+        self.links.values().filter(|link| !self.is_restoring(link.broker) && led_here(link)).cloned().collect()
+    }
 }
 
 pub(super) fn run(state: &mut State, cx: Cx, id: BrokerId, step: &RestoreStep) -> Answer {
@@ -145,20 +173,34 @@ fn begin(state: &mut State, cx: Cx, id: BrokerId, new: &NewRestore) -> Result<()
         domains::run(state, cx, id, &DomainChange::Add(domain.clone()))
             .map_err(|refused| Refused { message: format!("{refused}; see --without-domains"), ..refused })?;
     }
+    check_account(state, id, new)?;
+    let origin = BackupPoint { cluster: new.cluster, broker: saved.id, at: new.backup_at };
     let created = brokers::existing(state, id)?.clone();
     let mut broker = Broker {
         keys: saved.keys.clone(),
         created_on: saved.created_on,
         modified_on: saved.modified_on,
         restored: Some(from),
+        origin: Some(origin),
         ..Broker::clone(&created)
     };
     trust::assume_unlimited(&mut broker);
-    let knows_later_access = !new.undoes_revocations && deleted::carry_over(state, cx, new, &mut broker)?;
+    let knows_later_access = !new.undoes_revocations && deleted::carry_over(state, cx, origin, &mut broker)?;
     complete_keys(state, &mut broker, &created.keys)?;
     state.brokers.insert(id, Arc::new(broker));
     moves::begin_restore(state, cx, &created);
     state.restores.running.insert(id, RunningRestore { from, is_trusted: new.is_trusted, knows_later_access });
+    Ok(())
+}
+
+fn check_account(state: &State, id: BrokerId, new: &NewRestore) -> Result<(), Refused> {
+    let deleted_from = state.restores.deleted.get(&new.broker.original_id()).map(|it| it.account);
+    let is_another = |account: AccountId| state.account(account).is_some() && state.account_of(id) != Some(account);
+    if !new.is_trusted && deleted_from.into_iter().chain(new.account).any(is_another) {
+        return Err(Refused::precondition(
+            "this broker belonged to another account, whose users and data it has; restore it there, or add --trust",
+        ));
+    }
     Ok(())
 }
 
@@ -218,17 +260,11 @@ fn finish(state: &mut State, cx: Cx, id: BrokerId) -> Result<(), Refused> {
 
 /// Gives the new ID to the links of other brokers that led to this one.
 fn reconnect_links(state: &mut State, broker: &Broker, restore: RunningRestore) {
-    let deleted = state.restores.deleted.get(&restore.from.original);
-    let is_allowed = |link: &Link| {
-        restore.is_trusted || state.broker(link.broker).is_some_and(|it| it.namespace == broker.namespace)
-    };
-    let led_here = |link: &Link| {
-        let Remote::Broker(other) = link.remote else { return false };
-        state.broker(other).is_none() && (broker.was_restored_from(other) || deleted.is_some_and(|it| it.id == other))
-    };
-    let links = state.links().filter(|link| !state.is_restoring(link.broker) && led_here(link) && is_allowed(link));
-    for link in Vec::from_iter(links.map(|link| Link { remote: Remote::Broker(broker.id), ..Link::clone(link) })) {
-        state.links.insert((link.broker, link.id), Arc::new(link));
+    for link in state.links_to_former_ids(broker) {
+        if restore.is_trusted || state.broker(link.broker).is_some_and(|it| it.namespace == broker.namespace) {
+            let link = Link { remote: Remote::Broker(broker.id), ..Link::clone(&link) };
+            state.links.insert((link.broker, link.id), Arc::new(link));
+        }
     }
 }
 

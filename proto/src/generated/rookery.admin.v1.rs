@@ -4136,6 +4136,9 @@ pub struct BeginRestoreRequest {
     /// What the parts will bring, by the name of its ceiling, such as `sessions`.
     #[prost(map = "string, uint64", tag = "10")]
     pub totals: ::std::collections::HashMap<::prost::alloc::string::String, u64>,
+    /// The ID of the broker's account in the backup.
+    #[prost(string, tag = "11")]
+    pub saved_account: ::prost::alloc::string::String,
     #[prost(string, tag = "15")]
     pub request_id: ::prost::alloc::string::String,
 }
@@ -4156,9 +4159,18 @@ pub struct RestorePartRequest {
     /// The next bytes of an unencrypted backup with the header of the whole one, and some of the broker's records. Secret.
     #[prost(bytes = "bytes", tag = "2")]
     pub data: ::prost::bytes::Bytes,
+    /// NAMESPACE/BROKER in the backup; the same in each message. Its default directories of ingests become the new broker's.
+    #[prost(string, tag = "3")]
+    pub saved_name: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RestorePartReply {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FinishRestoreReply {
+    /// What was not restored, for people.
+    #[prost(string, repeated, tag = "1")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FinishRestoreRequest {
     /// As in BeginRestoreRequest.
@@ -20247,7 +20259,10 @@ pub mod broker_backups_client {
         pub async fn finish_restore(
             &mut self,
             request: impl tonic::IntoRequest<super::FinishRestoreRequest>,
-        ) -> std::result::Result<tonic::Response<super::Broker>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::FinishRestoreReply>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
@@ -20309,7 +20324,10 @@ pub mod broker_backups_server {
         async fn finish_restore(
             &self,
             request: tonic::Request<super::FinishRestoreRequest>,
-        ) -> std::result::Result<tonic::Response<super::Broker>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::FinishRestoreReply>,
+            tonic::Status,
+        >;
     }
     /// Backups of one broker, for `rookery broker backup` and `restore`. Needs an administrator of the whole cluster.
     #[derive(Debug)]
@@ -20532,7 +20550,7 @@ pub mod broker_backups_server {
                         T: BrokerBackups,
                     > tonic::server::UnaryService<super::FinishRestoreRequest>
                     for FinishRestoreSvc<T> {
-                        type Response = super::Broker;
+                        type Response = super::FinishRestoreReply;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,

@@ -14,7 +14,7 @@ use tokio::process::Command;
 use super::backup::{authorized, finds_messages, leave_messages, part};
 use crate::dev::Cluster;
 use crate::harness::{
-    PROGRAM, connect, folder, folder_with_few_shards, json_of, next_message, output, refusal, start, start_in,
+    PROGRAM, connect, folder, folder_with_few_shards, json_of, next_message, output, refusal, run, start, start_in,
     three_in, with_all_shards,
 };
 use crate::mqtt::sessions::session;
@@ -107,6 +107,38 @@ async fn a_deleted_broker_returns_with_its_revocations_and_also_serves_in_a_clus
     // This needs the private key, under another master key.
     json_of(&other, "broker issue moved --namespace demo").await;
     [file, damaged, whole].iter().try_for_each(fs::remove_file).expect("go");
+}
+
+#[tokio::test]
+#[ignore = "cluster: starts real nodes"]
+async fn a_renamed_broker_gets_its_own_ingest_directory_and_the_command_says_what_is_missing() {
+    let cluster = start(1).await;
+    let file = new_file();
+    for command in [
+        "namespace create other",
+        "broker create far --namespace other",
+        "broker create near --namespace demo",
+        "link create up --broker far --namespace other --to demo/hello --filter up",
+        "link create down --broker hello --namespace demo --to near --direction in --filter down",
+        "ingest create sales --broker hello --namespace demo",
+    ] {
+        json_of(&cluster, command).await;
+    }
+    json_of(&cluster, &format!("broker backup {HELLO} {file}")).await;
+    issue(&cluster, "late", "PASSWORD").await;
+    json_of(&cluster, &format!("broker delete {HELLO} --yes")).await;
+
+    let restored =
+        run(&mut Command::from(cluster.command(1, &["broker", "restore", &file, "--new-name", "again"]))).await;
+    let said = String::from_utf8_lossy(&restored.stderr);
+    let reconnect = "link update up --broker far --namespace other --to demo/again";
+    for expected in [reconnect, "waited for the bridge down", "warning: 1 password(s)"] {
+        assert!(said.contains(expected), "{said}");
+    }
+    json_of(&cluster, reconnect).await;
+    let ingest = json_of(&cluster, "ingest describe sales --broker again --namespace demo").await;
+    assert!(ingest.to_string().contains("/demo/again/sales"), "{ingest}");
+    fs::remove_file(file).expect("goes");
 }
 
 #[tokio::test]

@@ -10,10 +10,10 @@ use rookery_base::ids::{AccountId, BrokerId, LogIndex};
 use rookery_base::level::Level;
 use serde::{Deserialize, Serialize};
 
-use super::{NewRestore, OriginalId, RunningRestore};
+use super::{BackupPoint, OriginalId, RunningRestore};
 use crate::access::{self, BrokerAccess};
 use crate::apply::Cx;
-use crate::{AccessKey, Broker, ClientAuth, KeyState, Kid, Refused, Retiring, State};
+use crate::{AccessKey, Broker, ClientAuth, KeyState, Kid, Login, LoginRules, Refused, Retiring, State};
 
 /// Maximum size of all [`DeletedBroker`]s, in bytes.
 const MAX_BYTES: usize = 128 << 20;
@@ -21,6 +21,8 @@ const MAX_BYTES: usize = 128 << 20;
 const BASE_BYTES: usize = 128 << 10;
 /// What a credential or a revocation counts.
 const ENTRY_BYTES: usize = 64;
+/// Maximum length of [`DeletedBroker::history`].
+const MAX_HISTORY: usize = 64;
 
 /// The hash of a stored credential, a public signing key, or the ID of a hub's access key.
 type Fingerprint = [u8; 32];
@@ -28,19 +30,26 @@ type Fingerprint = [u8; 32];
 /// It has no private key.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct DeletedBroker {
-    pub(super) id: BrokerId,
-    account: AccountId,
+    pub(super) account: AccountId,
     deleted_at: LogIndex,
-    /// When the broker's data left its previous cluster. Later backups of other clusters may have further credentials.
-    arrived: UnixMillis,
+    /// The record includes all changes up to these points, newest first. Any other backup may have further ones.
+    history: Vec<BackupPoint>,
     valid: OrdSet<Fingerprint>,
     retired_keys: OrdMap<Kid, Option<Retiring>>,
     revocations: OrdMap<Arc<str>, UnixMillis>,
     access: Option<BrokerAccess>,
     client_auth: Option<ClientAuth>,
+    /// Without its secret headers.
+    login: Option<LoginRules>,
+    had_login_headers: bool,
+    was_anonymous_hub: bool,
 }
 
 impl DeletedBroker {
+    pub(super) fn had_id(&self, id: BrokerId) -> bool {
+        self.history.iter().any(|it| it.broker == id)
+    }
+
     fn bytes(&self) -> usize {
         let entries = self.valid.len() + self.revocations.len();
         BASE_BYTES + entries * ENTRY_BYTES + self.access.as_ref().map_or(0, BrokerAccess::bytes)
@@ -60,7 +69,25 @@ fn fingerprints(state: &State, broker: &Broker) -> OrdSet<Fingerprint> {
     all
 }
 
+impl State {
+    /// How many of the passwords and keys that a restored broker had at its deletion were not in the backup.
+    pub fn unrestored_credentials(&self, broker: BrokerId) -> usize {
+        self.restores.deleted.get(&self.original_id(broker)).map_or(0, |it| it.valid.len())
+    }
+
+    /// Whether a restored broker lacks the headers that it sent to its login server before its deletion.
+    pub fn lacks_login_headers(&self, broker: BrokerId) -> bool {
+        self.restores.deleted.get(&self.original_id(broker)).is_some_and(|it| it.had_login_headers)
+            && self.login(broker).is_some_and(|it| it.rules.headers.is_none())
+    }
+}
+
 impl RunningRestore {
+    pub(super) fn allows_anonymous_hub(&self, state: &State) -> bool {
+        !self.knows_later_access
+            || state.restores.deleted.get(&self.from.original).is_some_and(|it| it.was_anonymous_hub)
+    }
+
     pub(super) fn was_removed(&self, state: &State, print: &Fingerprint) -> bool {
         let deleted = state.restores.deleted.get(&self.from.original);
         self.knows_later_access && deleted.is_none_or(|it| !it.valid.contains(print))
@@ -85,17 +112,23 @@ pub(super) fn remember(state: &mut State, cx: Cx, broker: &Broker) {
     if let Some(authority) = client_auth.as_mut().and_then(|auth| auth.authority.as_mut()) {
         authority.sealed_key = Bytes::new();
     }
-    let initialized = state.cluster().map(|cluster| cluster.created_on).unwrap_or_default();
+    let cluster = state.cluster().map(|it| it.id);
+    let own = cluster.map(|cluster| BackupPoint { cluster, broker: broker.id, at: UnixMillis(u64::MAX) });
+    let history = own.into_iter().chain(broker.origin).chain(unrestored.history.iter().copied());
+    let mut login = broker.settings.login.as_ref().map(|it| it.rules.clone());
+    let had_login_headers = login.as_mut().and_then(|it| it.headers.take()).is_some();
     let deleted = DeletedBroker {
-        id: broker.id,
         account: state.account_of(broker.id).unwrap_or_default(),
         deleted_at: cx.index,
-        arrived: broker.restored.map_or(initialized, |it| it.backup_at).max(unrestored.arrived),
+        history: history.take(MAX_HISTORY).collect(),
         valid: fingerprints(state, broker).union(unrestored.valid.clone()),
         retired_keys,
         revocations: state.revocations.get(&broker.id).cloned().unwrap_or_default(),
         access: state.access.get(&broker.id).cloned(),
         client_auth,
+        login,
+        had_login_headers,
+        was_anonymous_hub: state.hub(broker.id).is_some_and(|it| it.anonymous),
     };
     state.restores.deleted.insert(broker.original_id(), Arc::new(deleted));
     while let Some(excess) = next_to_evict(state) {
@@ -118,20 +151,12 @@ fn next_to_evict(state: &State) -> Option<OriginalId> {
 }
 
 /// Gives a new broker what the cluster remembers of it. Returns [`RunningRestore::knows_later_access`].
-pub(super) fn carry_over(state: &mut State, cx: Cx, new: &NewRestore, broker: &mut Broker) -> Result<bool, Refused> {
+pub(super) fn carry_over(state: &mut State, cx: Cx, backup: BackupPoint, broker: &mut Broker) -> Result<bool, Refused> {
     let Some(deleted) = state.restores.deleted.get(&broker.original_id()).cloned() else { return Ok(false) };
-    if !new.is_trusted
-        && state.account(deleted.account).is_some()
-        && state.account_of(broker.id) != Some(deleted.account)
-    {
-        return Err(Refused::precondition(
-            "this broker was deleted from another account, whose users it would get; restore it there, or add --trust",
-        ));
-    }
     if !deleted.revocations.is_empty() {
         state.revocations.insert(broker.id, deleted.revocations.clone());
     }
-    if state.cluster().is_some_and(|own| own.id != new.cluster) && new.backup_at > deleted.arrived {
+    if !deleted.history.iter().any(|it| it.includes(backup)) {
         return Ok(false);
     }
     broker.keys.retain(|key| deleted.valid.contains(&key.public));
@@ -141,6 +166,7 @@ pub(super) fn carry_over(state: &mut State, cx: Cx, new: &NewRestore, broker: &m
         state.retiring.extend(removal.map(|it| (key.kid.clone(), it)));
     }
     broker.settings.client_auth = deleted.client_auth.clone().map(|it| Arc::new(ClientAuth { since: cx.index, ..it }));
+    broker.settings.login = deleted.login.clone().map(|rules| Arc::new(Login { rules, since: cx.index }));
     if let Some(known) = &deleted.access {
         access::store(state, broker.id, known.clone())?;
     }
@@ -161,6 +187,8 @@ pub(super) fn keep_unrestored(state: &mut State, broker: &Broker, restore: Runni
         revocations: OrdMap::new(),
         access: None,
         client_auth: None,
+        login: None,
+        history: deleted.history.clone(),
         ..*deleted
     };
     state.restores.deleted.insert(restore.from.original, Arc::new(rest));

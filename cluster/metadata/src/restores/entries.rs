@@ -9,10 +9,11 @@ use rookery_base::limits::MAX_REVOCATIONS;
 
 use super::RunningRestore;
 use crate::apply::Cx;
-use crate::brokers::{self, rules};
+use crate::brokers;
+use crate::brokers::rules::{self, RulesEntry};
 use crate::{
-    BrokerTrust, Entry, IngestEntry, Link, Refused, RefusedKind, Remote, State, access, former_names, hubs, ingests,
-    links, pushes, queues, stored, trust,
+    BrokerTrust, Entry, Hub, IngestEntry, Link, LoginRules, Refused, RefusedKind, Remote, State, access, former_names,
+    hubs, ingests, links, pushes, queues, stored, trust,
 };
 
 pub(super) fn add(
@@ -31,11 +32,12 @@ pub(super) fn add(
         return Err(foreign());
     }
     match &entry {
-        Entry::Revoked { .. } | Entry::Access(..) if restore.knows_later_access => {}
+        Entry::Access(..) if restore.knows_later_access => {}
         Entry::Revoked { jtis, .. } => add_revoked(state, id, jtis)?,
         Entry::Access(_, change) => unless_repeated(access::change(state, cx, id, change).map(drop))?,
         Entry::Trust(saved) => add_trust(state, cx, saved),
         Entry::FormerNames(names) => former_names::restore(state, names),
+        Entry::Rules(RulesEntry::Login(_, saved)) if restore.knows_later_access => add_login_headers(state, id, saved),
         Entry::Rules(saved) => rules::restore(state, cx, saved),
         Entry::Stored { grant, credentials } => {
             let valid = Vec::from_iter(credentials.iter().filter(|it| !restore.was_removed(state, &it.hash)).cloned());
@@ -46,7 +48,8 @@ pub(super) fn add(
                 return Err(Refused::invalid("a hub can have a home only with --survive region"));
             }
             hubs::check_name(state, brokers::existing(state, id)?.namespace, &hub.name)?;
-            hubs::restore(state, hub);
+            let anonymous = hub.anonymous && restore.allows_anonymous_hub(state);
+            hubs::restore(state, &Hub { anonymous, ..hub.clone() });
         }
         Entry::Hub(_) => {}
         Entry::Push(push) => unless_repeated(pushes::restore_checked(state, push))?,
@@ -81,6 +84,16 @@ fn add_revoked(state: &mut State, id: BrokerId, jtis: &[(Arc<str>, UnixMillis)])
         )));
     }
     Ok(())
+}
+
+/// The cluster remembers a login server without its secret headers. Only the same server may get those of the backup.
+fn add_login_headers(state: &mut State, id: BrokerId, saved: &LoginRules) {
+    if state.lacks_login_headers(id)
+        && let Some(login) = brokers::in_place(state, id).and_then(|broker| broker.settings.login.as_mut())
+        && login.rules.from == saved.from
+    {
+        Arc::make_mut(login).rules.headers.clone_from(&saved.headers);
+    }
 }
 
 /// The cluster remembers the CA of a deleted broker without its private key.

@@ -6,7 +6,7 @@ use super::*;
 use crate::MovePhase::{Cancelled, Cleaning, Copying, Discarding, Done, Pausing, Reverting, Switching};
 
 /// Nodes 1 to 3 are in `eu`, 4 to 6 in `us`, and 7 in `ap`.
-fn cluster() -> Log {
+pub(super) fn cluster() -> Log {
     let mut log = Log::with_broker();
     log.done(CommandBody::InitCluster {
         id: ClusterId(1),

@@ -36,6 +36,7 @@ fn begin(backup: &State, id: BrokerId, change: impl FnOnce(&mut NewRestore)) -> 
         spare_keys: vec![new_key(2 * id.0), new_key(2 * id.0 + 1)],
         undoes_revocations: false,
         is_trusted: false,
+        account: Some(ACCOUNT),
     };
     change(&mut new);
     CommandBody::RestoreBroker(id, RestoreStep::Begin(new.into()))
@@ -96,6 +97,7 @@ fn a_newer_backup_brings_the_passwords_that_an_older_one_lacked() {
     for (mut log, from) in [(old, OWN), (cluster(), ClusterId(2))] {
         log.done(CommandBody::DeleteBroker { id: BROKER });
         restore(&mut log, &older, NEW, |new| new.cluster = from);
+        assert_eq!(log.state.unrestored_credentials(NEW), usize::from(from == OWN));
         log.done(revoke(NEW));
         log.done(CommandBody::DeleteBroker { id: NEW });
         restore(&mut log, &newer, NEWER, |new| new.cluster = from);
@@ -158,6 +160,103 @@ fn an_account_that_deletes_many_brokers_displaces_only_its_own() {
     assert_eq!(log.refused(begin(&backup, NEW, |new| new.broker.namespace = id)), RefusedKind::Precondition);
     restore(&mut log, &backup, NEW, |_| {});
     assert!(log.state.is_revoked(NEW, "stolen"));
-    log.created(begin(&backup, NEWER, |new| new.broker = first));
+    log.created(begin(&backup, NEWER, |new| (new.broker, new.account) = (first, Some(account))));
     assert!(!log.state.running_restore(NEWER).unwrap().knows_later_access);
+}
+
+#[test]
+fn a_deletion_overrides_only_the_backups_in_the_history_of_its_broker() {
+    let mut same = cluster();
+    let monday = same.state.clone();
+    same.done(revoke(BROKER));
+    issue(&mut same, 101);
+    let tuesday = same.state.clone();
+    same.done(CommandBody::DeleteBroker { id: BROKER });
+    restore(&mut same, &monday, NEW, |new| new.undoes_revocations = true);
+    same.done(CommandBody::DeleteBroker { id: NEW });
+
+    // A whole restore of Monday's backup, after Tuesday.
+    let mut other = Log { index: 100, ..Log::default() };
+    let (ca_pem, sealed_ca_key, sealed_secrets) = Default::default();
+    other.done(CommandBody::InitCluster { id: ClusterId(2), ca_pem, sealed_ca_key, sealed_secrets, shards: 4 });
+    other.done(CommandBody::RaiseLevel { to: Level::LATEST });
+    let mut entries = super::pushes::backup(&monday);
+    for entry in &mut entries {
+        if let Entry::Broker(it) = entry {
+            it.origin = Some(BackupPoint { cluster: OWN, broker: BROKER, at: UnixMillis(monday.applied().0 * 1000) });
+        }
+    }
+    other.done(CommandBody::Restore { entries });
+    other.done(CommandBody::DeleteBroker { id: BROKER });
+
+    for mut log in [same, other] {
+        log.created(begin(&monday, BrokerId(9), |_| {}));
+        assert!(log.state.running_restore(BrokerId(9)).unwrap().knows_later_access);
+        restore(&mut log, &tuesday, NEWER, |_| {});
+        assert_eq!((log.state.stored_count(NEWER), log.state.is_revoked(NEWER, "stolen")), (1, true));
+    }
+}
+
+fn anonymous_hub(broker: BrokerId) -> Entry {
+    let keys = [1, 2].map(|id| AccessKey { id, sealed: "key".into() });
+    Entry::Hub(Hub {
+        broker,
+        name: "chat".into(),
+        keys,
+        anonymous: true,
+        client_certificates: false,
+        handlers: Vec::new(),
+    })
+}
+
+#[test]
+fn anonymous_access_and_external_authentication_return_unless_they_were_turned_off() {
+    for stays_on in [true, false] {
+        let (mut log, broker) = (cluster(), BROKER);
+        log.done(CommandBody::Restore { entries: vec![anonymous_hub(broker)] });
+        log.done(super::rules::set_login(LoginFrom::Url("https://login".into())));
+        let backup = log.state.clone();
+        if !stays_on {
+            log.done(CommandBody::Hub(HubChange::Update { broker, anonymous: Some(false), client_certificates: None }));
+            log.done(CommandBody::Rules(RulesChange::SetLogin { broker, rules: None }));
+        }
+        log.done(CommandBody::DeleteBroker { id: broker });
+        restore(&mut log, &backup, NEW, |_| {});
+        assert_eq!([log.state.hub(NEW).unwrap().anonymous, log.state.login(NEW).is_some()], [stays_on; 2]);
+    }
+}
+
+#[test]
+fn a_hub_is_not_restored_into_the_cell_of_a_home() {
+    let mut log = super::moves::cluster();
+    let backup = log.state.clone();
+    log.done(CommandBody::DeleteBroker { id: BROKER });
+    for (id, survives_region) in [(NEW, false), (NEWER, true)] {
+        let home = BrokerHome { region: "eu".into(), survives_region, ..BrokerHome::default() };
+        log.created(begin(&backup, id, |new| new.broker.settings.home = Some(home)));
+        let added = log.apply(CommandBody::RestoreBroker(id, RestoreStep::Add(vec![anonymous_hub(id)])));
+        assert_eq!(added.into_result().is_ok(), survives_region);
+    }
+}
+
+#[test]
+fn a_change_of_the_account_needs_trust() {
+    let mut log = cluster();
+    let backup = log.state.clone();
+    log.done(CommandBody::DeleteBroker { id: BROKER });
+    log.created(create_account(2));
+    let (id, account, name, description) = (NamespaceId(2), AccountId(2), name("other"), String::new());
+    log.created(CommandBody::CreateNamespace { id, account, name, description, max_brokers: 3 });
+    // First only the record of the deletion knows the account, and then only the backup.
+    for (saved_id, account) in [(BROKER, None), (BrokerId(5), Some(ACCOUNT))] {
+        let command = |is_trusted: bool| {
+            begin(&backup, NEW, |new| {
+                (new.broker.id, new.broker.namespace, new.account) = (saved_id, id, account);
+                (new.undoes_revocations, new.is_trusted) = (true, is_trusted);
+            })
+        };
+        let mut copy = Log { state: log.state.clone(), index: log.index };
+        assert_eq!(copy.refused(command(false)), RefusedKind::Precondition);
+        copy.created(command(true));
+    }
 }

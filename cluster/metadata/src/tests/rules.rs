@@ -40,7 +40,7 @@ fn token_rules(url: Option<&str>, ids: &[&str]) -> TokenRules {
     TokenRules { url, keys, issuer: "i".into(), client_claim: "sub".into(), ..TokenRules::default() }
 }
 
-fn set_login(from: LoginFrom) -> CommandBody {
+pub(super) fn set_login(from: LoginFrom) -> CommandBody {
     let rules = Some(LoginRules {
         from,
         publish: vec!["a".into()],

@@ -73,6 +73,10 @@ pub async fn run(dialer: Arc<Dialer>, running: Arc<Running>, mut link: Arc<Link>
     let is_chosen = |state: &State| runner(state, key.0, key.1.0) == Some(dialer.context.node);
     let orders = |state: &State| Some((state.link(key.0, key.1)?.clone(), is_chosen(state)));
     let (mut history, mut lags) = (History::new(is_new), <[Lag; 2]>::default());
+    // A restore adds the link long before its broker is served.
+    if views.wait_for(|state| !state.is_paused(key.0) || state.link(key.0, key.1).is_none()).await.is_err() {
+        return;
+    }
     loop {
         let current = orders(&views.borrow_and_update());
         let Some((newest, runs)) = current.clone() else { break };

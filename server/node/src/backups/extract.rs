@@ -10,7 +10,7 @@ use rookery_base::ids::{BrokerId, IngestId, NamespaceId};
 use rookery_broker::migrate::import_parts;
 use rookery_cluster::backup::{About, BackupError, Item, Reader, Writer};
 use rookery_config::Location;
-use rookery_metadata::{Broker, Entry, IngestEntry, Name};
+use rookery_metadata::{Broker, Entry, IngestEntry, Link, Name, Namespace, Side};
 use rookery_shard::worker_api::SavedSession;
 use rookery_shard::{BackupEntry, ImportPart, QueuedMessage, StoredMessage};
 
@@ -28,7 +28,7 @@ pub struct Extract {
     storage: Storage,
     file: Location,
     pub about: About,
-    pub namespace: Name,
+    pub namespace: Namespace,
     pub broker: Broker,
     pub totals: Totals,
 }
@@ -44,6 +44,14 @@ pub struct Totals {
     pub retained_bytes: u64,
     /// The bridges that a restore pauses.
     pub bridges: Vec<Name>,
+    /// The bridges with a queue in another broker of the cluster. A restore does not write to that broker.
+    pub inbound_bridges: Vec<Name>,
+}
+
+fn has_queue_in_other_broker(link: &Link) -> bool {
+    link.server().is_none()
+        && !link.options.clean_session.is_at(Side::Remote)
+        && link.rules().any(|rule| rule.source_filter(Side::Remote).is_some())
 }
 
 impl Totals {
@@ -63,6 +71,9 @@ impl Totals {
             }
             Item::Metadata(Entry::Link(link)) if !link.paused && link.server().is_some() => {
                 self.bridges.push(link.name.clone());
+            }
+            Item::Metadata(Entry::Link(link)) if has_queue_in_other_broker(link) => {
+                self.inbound_bridges.push(link.name.clone());
             }
             _ => {}
         }
@@ -115,20 +126,20 @@ fn choose(
     reader: &mut Reader<impl io::Read>,
     namespace: Option<&str>,
     broker: Option<&str>,
-) -> Result<(Name, Broker), BackupError> {
+) -> Result<(Namespace, Broker), BackupError> {
     let is = |wanted: Option<&str>, name: &Name, id: String| {
         wanted.is_none_or(|it| it.eq_ignore_ascii_case(name.as_str()) || it.eq_ignore_ascii_case(&id))
     };
-    let mut namespaces = BTreeMap::<NamespaceId, Name>::new();
+    let mut namespaces = BTreeMap::<NamespaceId, Namespace>::new();
     let mut found = Vec::new();
     let mut others = Vec::new();
     while let Some(item) = reader.next_item()? {
         match item {
-            Item::Metadata(Entry::Namespace(it)) => _ = namespaces.insert(it.id, it.name),
+            Item::Metadata(Entry::Namespace(it)) => _ = namespaces.insert(it.id, it),
             Item::Metadata(Entry::Broker(it)) => {
                 let Some(parent) = namespaces.get(&it.namespace) else { continue };
                 let matches =
-                    is(namespace, parent, it.namespace.to_string()) && is(broker, &it.name, it.id.to_string());
+                    is(namespace, &parent.name, it.namespace.to_string()) && is(broker, &it.name, it.id.to_string());
                 let list = if matches { &mut found } else { &mut others };
                 list.push((parent.clone(), it));
                 list.truncate(NAMED);
@@ -138,8 +149,8 @@ fn choose(
             Item::Retained(_) | Item::Session(_) | Item::Queue(_) => break,
         }
     }
-    let names = |all: &[(Name, Broker)]| {
-        Vec::from_iter(all.iter().map(|(namespace, it)| format!("{} in {namespace}", it.name))).join(", ")
+    let names = |all: &[(Namespace, Broker)]| {
+        Vec::from_iter(all.iter().map(|(namespace, it)| format!("{} in {}", it.name, namespace.name))).join(", ")
     };
     let why = match found.len() {
         1 => return Ok(found.remove(0)),

@@ -124,7 +124,8 @@ fn begin_anew(
     let data = &config.node.data_dir;
     let aside = set_aside(data, clock.wall()).map_err(NodeError::Files)?;
     let backup = data.join(BACKUP);
-    let (founded, contents) = restore(config, clock, rng, &OpenBackup::find(config, &backup)?, choices)?;
+    let (founded, contents) =
+        restore(config, clock, rng, &OpenBackup::find(config, &backup)?.of_stopped_node(), choices)?;
     fs::remove_file(&backup).map_err(NodeError::Files)?;
     Ok((founded, Recovered { contents, aside }))
 }

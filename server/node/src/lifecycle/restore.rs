@@ -28,7 +28,7 @@ use rookery_cluster::join::NodeFiles;
 use rookery_cluster::migrate::{SavedBy, Saving};
 use rookery_config::{Config, Location};
 use rookery_edge::auth::{CA_KEY_PURPOSE, Sealer};
-use rookery_metadata::{CommandBody, Entry, Metadata, Outcome};
+use rookery_metadata::{BackupPoint, CommandBody, Entry, Metadata, Outcome};
 use rookery_net::pki::ClusterCa;
 use rookery_raft::Groups;
 use rookery_shard::worker_api::{Home, SavedSession};
@@ -167,6 +167,8 @@ fn authority(storage: &Storage, backup: &Location, rng: &SharedRng) -> Result<Op
 pub struct OpenBackup {
     storage: Storage,
     file: Location,
+    /// Whether it may lack changes from before its time.
+    may_be_stale: bool,
 }
 
 impl OpenBackup {
@@ -181,7 +183,12 @@ impl OpenBackup {
         storage
             .hold(&file)
             .map_err(|error| NodeError::Backup { file: file.to_string().into(), error: error.into() })?;
-        Ok(Self { storage, file })
+        Ok(Self { storage, file, may_be_stale: false })
+    }
+
+    /// Marks a backup that was made from the files of a stopped node.
+    pub(super) fn of_stopped_node(self) -> Self {
+        Self { may_be_stale: true, ..self }
     }
 }
 
@@ -201,7 +208,7 @@ pub fn restore(
     if data.join(bootstrap::FOUNDING).exists() {
         return Err(NodeError::NotEmpty { data: data.clone(), name: bootstrap::FOUNDING });
     }
-    let OpenBackup { storage, file: backup } = opened;
+    let OpenBackup { storage, file: backup, .. } = opened;
     let named = |error| NodeError::Backup { file: backup.to_string().into(), error };
     let contents = check(storage, backup).map_err(named)?;
     let ca = if choices.new_authority { None } else { authority(storage, backup, rng).map_err(named)? };
@@ -220,7 +227,7 @@ fn fill(
     files: &NodeFiles,
     store: &Store,
     rng: &SharedRng,
-    OpenBackup { storage, file: backup }: &OpenBackup,
+    OpenBackup { storage, file: backup, may_be_stale }: &OpenBackup,
     mut ids: Renumbering,
     choices: Choices,
 ) -> Result<(), NodeError> {
@@ -240,6 +247,9 @@ fn fill(
             Item::Metadata(mut entry) => {
                 if let Entry::Broker(broker) = &mut entry {
                     ids.add_broker(broker);
+                    if !*may_be_stale {
+                        broker.origin = Some(BackupPoint { cluster: about.cluster, broker: broker.id, at: about.at });
+                    }
                     broker.settings.home.take_if(|_| choices.without_homes);
                 }
                 let item = sealed_for(&from, &to, rng.as_ref(), entry);

@@ -97,7 +97,7 @@ impl RestoreOptions {
             ("retained_bytes", retained_bytes),
         ];
         Ok(BeginRestoreRequest {
-            namespace: self.new_namespace.clone().unwrap_or_else(|| backup.namespace.to_string()),
+            namespace: self.new_namespace.clone().unwrap_or_else(|| backup.namespace.name.to_string()),
             name: self.new_name.clone().unwrap_or_else(|| backup.broker.name.to_string()),
             backup: backup.head().map_err(|error| self.unreadable(error))?,
             home: self.home.clone().unwrap_or_default(),
@@ -106,6 +106,7 @@ impl RestoreOptions {
             without_domains: self.without_domains,
             undo_revocations: self.undo_revocations,
             trust: self.trust,
+            saved_account: backup.namespace.account.to_string(),
             totals: totals.into_iter().map(|(name, total)| (name.to_owned(), total)).collect(),
             request_id: request_id(),
         })
@@ -124,10 +125,10 @@ pub fn run(options: &ApiOptions, asked: &RestoreOptions) -> Result<(), Failure> 
             Err(_) => "the broker is not served; repeat this command, or delete the broker",
         }));
     }
-    let broker = during("starting the broker", || finish(options, &target))?;
+    let (broker, warnings) = during("starting the broker", || finish(options, &target))?;
 
     let at = rfc3339(backup.about.at);
-    let Totals { sessions, queued_messages, retained_messages, bridges, .. } = &backup.totals;
+    let Totals { sessions, queued_messages, retained_messages, bridges, inbound_bridges, .. } = &backup.totals;
     match options.output {
         Output::Json => output::json(&object(&broker)),
         Output::Table => output::print(&plain(&format!(
@@ -137,10 +138,18 @@ pub fn run(options: &ApiOptions, asked: &RestoreOptions) -> Result<(), Failure> 
         ))),
     }
     tell(if begun.has_later_revocations {
-        "Its users, access rules and revocations are those that it had when it was deleted"
+        "Its users, access rules and authentication are as they were at its deletion, and later revocations still apply"
     } else {
-        "warning: credentials and users are as in the backup. Repeat the revocations and deletions that were made since"
+        "warning: credentials, users and authentication are as in the backup. Repeat the revocations and deletions that were made since"
     });
+    for warning in warnings {
+        tell(&plain(&format!("warning: {warning}")));
+    }
+    for name in inbound_bridges {
+        tell(&plain(&format!(
+            "warning: messages that waited for the bridge {name} in its other broker were not restored"
+        )));
+    }
     for name in bridges {
         tell(&plain(&format!("The bridge {name} is paused. If the old broker has stopped, run `rookery link resume`")));
     }
@@ -150,15 +159,20 @@ pub fn run(options: &ApiOptions, asked: &RestoreOptions) -> Result<(), Failure> 
 fn send_parts(options: &ApiOptions, asked: &RestoreOptions, backup: &Extract, broker: &str) -> Result<(), Failure> {
     let shown = progress("restoring", Some(backup.totals.records));
     let mut parts = backup.parts().map_err(|error| asked.unreadable(error))?;
+    let saved_name = format!("{}/{}", backup.namespace.name, backup.broker.name);
     while let Some((part, records)) = parts.next_part().map_err(|error| asked.unreadable(error))? {
-        patiently(options, |api| send_part(api, broker, &part))?;
+        patiently(options, |api| send_part(api, broker, &saved_name, &part))?;
         shown.inc(records as u64);
     }
     Ok(())
 }
 
-fn send_part(api: &Api, broker: &str, part: &Bytes) -> Result<(), Failure> {
-    let message = |data| RestorePartRequest { broker: broker.to_owned(), data: part.slice_ref(data) };
+fn send_part(api: &Api, broker: &str, saved_name: &str, part: &Bytes) -> Result<(), Failure> {
+    let message = |data| RestorePartRequest {
+        broker: broker.to_owned(),
+        data: part.slice_ref(data),
+        saved_name: saved_name.to_owned(),
+    };
     let messages = Vec::from_iter(part.chunks(MESSAGE_BYTES).map(message));
     let sent = api.call(|via| {
         let messages = futures_util::stream::iter(messages.clone());
@@ -176,11 +190,11 @@ fn discard(
     call!(api, BrokersClient.delete(message)).map(drop)
 }
 
-/// Returns when the broker is served.
-fn finish(options: &ApiOptions, target: &DescribeBrokerRequest) -> Result<Broker, Failure> {
+/// Returns the broker and the warnings when it is served.
+fn finish(options: &ApiOptions, target: &DescribeBrokerRequest) -> Result<(Broker, Vec<String>), Failure> {
     let DescribeBrokerRequest { namespace, broker } = target.clone();
     let message = FinishRestoreRequest { namespace, broker, request_id: request_id() };
-    patiently(options, |api| call!(api, BrokerBackupsClient.finish_restore(message)))?;
+    let finished = patiently(options, |api| call!(api, BrokerBackupsClient.finish_restore(message)))?;
     let served = patiently(options, |api| {
         let broker = call!(api, BrokersClient.describe(*target))?;
         let moving = broker.last_move.clone().unwrap_or_default();
@@ -191,7 +205,9 @@ fn finish(options: &ApiOptions, target: &DescribeBrokerRequest) -> Result<Broker
         }
         Ok(broker)
     });
-    served.map_err(|it| it.hint("the cluster has all data, and continues by itself; see `rookery broker describe`"))
+    served
+        .map(|broker| (broker, finished.warnings))
+        .map_err(|it| it.hint("the cluster has all data, and continues by itself; see `rookery broker describe`"))
 }
 
 /// Repeats a call while the cluster is unavailable. The token of --data-dir is short-lived, so each try makes a new one.

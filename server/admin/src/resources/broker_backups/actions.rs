@@ -1,22 +1,22 @@
 //! Actions on the backup of one broker.
 
-use rookery_base::ids::{BrokerId, NamespaceId};
+use rookery_base::ids::{AccountId, BrokerId, NamespaceId};
 use rookery_base::limits::MAX_SHARD_COMMAND_BYTES;
 use rookery_cluster::backup::{About, BackupError, Item, Packer, Reader};
 use rookery_edge::auth::{Resealer, Sealer, generate_key, new_access_key, signing_key, thumbprint};
 use rookery_metadata::{
-    Broker, BrokerHome, BucketAccess, CommandBody, Created, Destination, Entry, Ingest, IngestEntry, Level, NewRestore,
-    RestoreStep, RunningRestore,
+    Broker, BrokerHome, BucketAccess, CommandBody, Created, Destination, Entry, Ingest, IngestEntry, Level, Link,
+    NewRestore, Remote, RestoreStep, RunningRestore, State,
 };
 use rookery_proto::admin;
 
 use crate::api::grpc::Upload;
 use crate::api::parse::{self, BrokerRef};
 use crate::api::{Access, ApiError, ApiErrorKind, ApiResult, Call, Caller, RestoredData, Writer, rfc3339};
+use crate::resources::brokers::actions::domains;
 use crate::resources::brokers::actions::home::{self, CutOff};
-use crate::resources::brokers::actions::{domains, message};
 use crate::resources::cluster::actions::{backup_part, backup_seal};
-use crate::resources::ingest::actions::destination::default_folder;
+use crate::resources::ingest::actions::destination::{default_folder, default_folder_of};
 
 /// A backup has private keys that no tenant can read, and settings that no tenant can choose.
 const OPERATOR: Access = Access::ADMIN.of_cluster();
@@ -51,6 +51,8 @@ pub async fn begin_restore(call: Call, r: admin::BeginRestoreRequest) -> ApiResu
     if place.is_some() && r.no_home {
         return Err(ApiError::invalid("a restore takes home or no_home, not both"));
     }
+    let account = (!r.saved_account.is_empty()).then(|| r.saved_account.parse::<AccountId>()).transpose();
+    let account = account.map_err(|_| ApiError::invalid("saved_account must be the ID of an account"))?;
     let about = |it: &Caller| {
         home::audit(it.about_child(&namespace, name.as_str()), place.as_ref())
             .setting("backup", Reader::open(&r.backup[..]).ok().map(|backup| rfc3339(backup.about().at)))
@@ -86,6 +88,7 @@ pub async fn begin_restore(call: Call, r: admin::BeginRestoreRequest) -> ApiResu
         spare_keys: vec![generate_key(&sealer, caller.rng.as_ref()), generate_key(&sealer, caller.rng.as_ref())],
         undoes_revocations: r.undo_revocations,
         is_trusted: r.trust,
+        account,
     };
     let (index, created) = caller.write(|| Ok(CommandBody::RestoreBroker(id, RestoreStep::Begin(new.into())))).await?;
     // A retry gets the outcome of the first try, which had another ID.
@@ -100,7 +103,7 @@ pub async fn restore_part(
     mut upload: Upload<admin::RestorePartRequest>,
 ) -> ApiResult<admin::RestorePartReply> {
     let caller = call.audited(OPERATOR, RESTORE, Caller::about).await?;
-    let (id, bytes) = receive(&mut upload).await?;
+    let (id, saved_name, bytes) = receive(&mut upload).await?;
     let restore = caller.state.running_restore(id)?;
     let (about, items) = read(&bytes)?;
     drop(bytes);
@@ -109,7 +112,9 @@ pub async fn restore_part(
     let mut data = RestoredData { broker: id, entries: Vec::new(), retained: Vec::new() };
     for item in items {
         match item {
-            Item::Metadata(entry) => entries.push(adapt(&caller, restore, reseal(&caller, &about, id, entry)?)?),
+            Item::Metadata(entry) => {
+                entries.push(adapt(&caller, restore, &saved_name, reseal(&caller, &about, id, entry)?)?)
+            }
             Item::Session(entry) => data.entries.push(entry),
             Item::Retained(message) => data.retained.push(message),
             Item::Queue(_) | Item::Authority { .. } | Item::Level(_) => {
@@ -125,12 +130,40 @@ pub async fn restore_part(
     Ok(admin::RestorePartReply {})
 }
 
-pub async fn finish_restore(call: Call, r: admin::FinishRestoreRequest) -> ApiResult<admin::Broker> {
+pub async fn finish_restore(call: Call, r: admin::FinishRestoreRequest) -> ApiResult<admin::FinishRestoreReply> {
     let target = BrokerRef::parse(&r.namespace, &r.broker)?;
     let caller = call.change(OPERATOR, "finish restore", &r.request_id, |it| it.about_broker(&target)).await?;
-    let id = caller.broker(&target)?.id;
+    let broker = caller.broker(&target)?;
+    let (id, incoming) = (broker.id, caller.state.links_to_former_ids(broker));
     let (index, _) = caller.write(|| Ok(CommandBody::RestoreBroker(id, RestoreStep::Finish))).await?;
-    message(&caller.after(index).await?, id)
+    let caller = caller.after(index).await?;
+    let mut warnings = Vec::from_iter(incoming.iter().filter_map(|link| reconnect_hint(&caller.state, link, id)));
+    let missing = caller.state.unrestored_credentials(id);
+    if missing > 0 {
+        warnings.push(format!(
+            "{missing} password(s) and key(s) are newer than the backup, and were not restored. \
+             Issue new credentials to the clients that used them"
+        ));
+    }
+    if caller.state.lacks_login_headers(id) {
+        warnings
+            .push("the backup lacks the headers for the login server. Set them with `rookery broker login`".to_owned());
+    }
+    Ok(admin::FinishRestoreReply { warnings })
+}
+
+/// `None` if the link leads to the restored broker again.
+fn reconnect_hint(state: &State, link: &Link, restored: BrokerId) -> Option<String> {
+    let name = &state.link(link.broker, link.id).filter(|it| it.remote != Remote::Broker(restored))?.name;
+    let names = |id: BrokerId| {
+        let broker = state.broker(id)?;
+        Some((&state.namespace(broker.namespace)?.name, &broker.name))
+    };
+    let ((namespace, broker), (to_namespace, to)) = (names(link.broker)?, names(restored)?);
+    Some(format!(
+        "a bridge of another namespace led to this broker. To reconnect it, run \
+         `rookery link update {name} --broker {broker} --namespace {namespace} --to {to_namespace}/{to}`"
+    ))
 }
 
 fn check_totals(caller: &Caller, namespace: NamespaceId, r: &admin::BeginRestoreRequest) -> ApiResult<()> {
@@ -150,8 +183,9 @@ fn new_home(saved: Option<BrokerHome>, chosen: Option<BrokerHome>) -> Option<Bro
     Some(BrokerHome { cut_off_s: if home.survives_region { 0 } else { cut_off_s }, served_cut_off: false, ..home })
 }
 
-async fn receive(upload: &mut Upload<admin::RestorePartRequest>) -> ApiResult<(BrokerId, Vec<u8>)> {
+async fn receive(upload: &mut Upload<admin::RestorePartRequest>) -> ApiResult<(BrokerId, String, Vec<u8>)> {
     let mut broker = None;
+    let mut saved_name = String::new();
     let mut bytes = Vec::new();
     while let Some(message) = upload.message().await? {
         let size = bytes.len() + message.data.len();
@@ -161,8 +195,13 @@ async fn receive(upload: &mut Upload<admin::RestorePartRequest>) -> ApiResult<(B
         upload.hold(size)?;
         bytes.extend_from_slice(&message.data);
         broker = message.broker.parse().ok();
+        saved_name = message.saved_name;
     }
-    Ok((broker.ok_or_else(|| ApiError::invalid("broker must be the ID that BeginRestore has returned"))?, bytes))
+    Ok((
+        broker.ok_or_else(|| ApiError::invalid("broker must be the ID that BeginRestore has returned"))?,
+        saved_name,
+        bytes,
+    ))
 }
 
 fn read(bytes: &[u8]) -> ApiResult<(About, Vec<Item>)> {
@@ -196,12 +235,18 @@ fn reseal(caller: &Caller, about: &About, id: BrokerId, entry: Entry) -> ApiResu
 }
 
 /// Does what needs a secret or this node's configuration. The metadata checks the rest.
-fn adapt(caller: &Caller, restore: RunningRestore, mut entry: Entry) -> ApiResult<Entry> {
+fn adapt(caller: &Caller, restore: RunningRestore, saved_name: &str, mut entry: Entry) -> ApiResult<Entry> {
     match &mut entry {
         Entry::Hub(hub) => {
             for key in hub.keys.iter_mut().filter(|key| restore.was_replaced(&caller.state, key)) {
                 *key = new_access_key(&caller.sealer_for(&caller.state), hub.broker, None, caller.rng.as_ref());
             }
+        }
+        Entry::Ingest(IngestEntry::Record(ingest))
+            if default_folder_of(caller, saved_name, &ingest.name)
+                .is_ok_and(|it| it == ingest.settings.destination) =>
+        {
+            ingest.settings.destination = default_folder(caller, ingest.broker, &ingest.name)?;
         }
         Entry::Ingest(IngestEntry::Record(ingest)) if !restore.is_trusted && !is_tenants_choice(caller, ingest) => {
             return Err(ApiError::precondition(format!(

@@ -10,7 +10,7 @@ pub fn register(catalog: &mut Catalog) {
     grpc!(catalog, admin::broker_backups_server::{BrokerBackups, BrokerBackupsServer} {
         backup(BackupBrokerRequest) -> BackupReply;
         begin_restore(BeginRestoreRequest) -> BeginRestoreReply;
-        finish_restore(FinishRestoreRequest) -> Broker;
+        finish_restore(FinishRestoreRequest) -> FinishRestoreReply;
     } uploads {
         restore_part(RestorePartRequest) -> RestorePartReply;
     });

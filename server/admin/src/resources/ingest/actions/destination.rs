@@ -109,6 +109,12 @@ fn access(
 
 /// The destination of an ingest for which the caller names none.
 pub fn default_folder(caller: &Caller, broker: BrokerId, name: &Name) -> ApiResult<Destination> {
+    let (namespace, broker) = broker_by_id(&caller.state, broker)?;
+    default_folder_of(caller, &format!("{}/{}", namespace.name, broker.name), name)
+}
+
+/// As [`default_folder`]. `owner` is `NAMESPACE/BROKER`, which need not exist.
+pub fn default_folder_of(caller: &Caller, owner: &str, name: &Name) -> ApiResult<Destination> {
     let port = caller.cluster.ingests();
     let Some(folder) = port.and_then(|port| port.folder()) else {
         return Err(match port {
@@ -116,8 +122,7 @@ pub fn default_folder(caller: &Caller, broker: BrokerId, name: &Name) -> ApiResu
             _ => invalid("name one, because this node has no default in its setting ingest.folder"),
         });
     };
-    let (namespace, broker) = broker_by_id(&caller.state, broker)?;
-    Ok(Destination::Folder(format!("{}/{}/{}/{name}", folder.display(), namespace.name, broker.name)))
+    Ok(Destination::Folder(format!("{}/{owner}/{name}", folder.display())))
 }
 
 fn invalid(why: &str) -> ApiError {
