@@ -7,11 +7,12 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use rookery_admin::api::Everywhere as _;
 use rookery_base::backoff::Backoff;
+use rookery_base::clock::SharedClock;
 use rookery_base::ids::CellId;
 use rookery_base::names::named;
 use rookery_metadata::{BrokerHome, BrokerMove, CommandBody, MoveChange, MovePhase, MoveProgress};
 use rookery_shard::Gate;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 use tokio::try_join;
 
 use super::progress::Progress;
@@ -35,6 +36,7 @@ const BETWEEN_PAUSES: Duration = Duration::from_secs(15);
 pub(super) struct Coordinator {
     admin: Arc<Admin>,
     moving: Arc<BrokerMove>,
+    clock: SharedClock,
     shards: Shards,
     progress: Mutex<Progress>,
 }
@@ -42,7 +44,7 @@ pub(super) struct Coordinator {
 impl Coordinator {
     pub fn new(admin: Arc<Admin>, moving: Arc<BrokerMove>) -> Self {
         let progress = Mutex::new(Progress::after(moving.progress.clone()));
-        Self { shards: Shards::new(&admin, &moving), admin, moving, progress }
+        Self { clock: admin.cells.cluster().clock.clone(), shards: Shards::new(&admin, &moving), admin, moving, progress }
     }
 
     /// Returns when the metadata has a later phase.
@@ -87,7 +89,7 @@ impl Coordinator {
     }
 
     async fn work_until_done(&self) {
-        let (began, mut failures) = (Instant::now(), 0);
+        let (began, mut failures) = (self.clock.now(), 0);
         loop {
             let mut attempt = Box::pin(self.work());
             let result = match timeout(OBSTACLE_GONE_AFTER, &mut attempt).await {
@@ -99,7 +101,7 @@ impl Coordinator {
             };
             let Err(obstacle) = result else { return };
             // A new home or a new leader needs a moment, which is not worth a report.
-            if began.elapsed() >= REPORT_EVERY && self.progress.lock().set_obstacle(&obstacle) {
+            if self.clock.now().since(began) >= REPORT_EVERY && self.progress.lock().set_obstacle(&obstacle) {
                 tracing::warn!(broker = %self.moving.broker, %obstacle, "the move of a broker waits");
             }
             let pause = RETRY.fail(&mut failures);
@@ -133,7 +135,7 @@ impl Coordinator {
         let target = self.target()?;
         let mut last = Duration::MAX;
         loop {
-            let began = Instant::now();
+            let began = self.clock.now();
             let retained = async {
                 if self.moving.changes_cell() {
                     retained::copy(&self.admin, &target, &self.moving).await
@@ -143,7 +145,7 @@ impl Coordinator {
             };
             try_join!(self.shards.copy(&target, Pace::Background, &self.progress), retained)?;
             self.progress.lock().set_obstacle("");
-            let took = began.elapsed();
+            let took = self.clock.now().since(began);
             if took <= SHORT_PASS || took >= last / 4 * 3 {
                 return Ok(());
             }
