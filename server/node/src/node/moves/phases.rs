@@ -44,7 +44,13 @@ pub(super) struct Coordinator {
 impl Coordinator {
     pub fn new(admin: Arc<Admin>, moving: Arc<BrokerMove>) -> Self {
         let progress = Mutex::new(Progress::after(moving.progress.clone()));
-        Self { clock: admin.cells.cluster().clock.clone(), shards: Shards::new(&admin, &moving), admin, moving, progress }
+        Self {
+            clock: admin.cells.cluster().clock.clone(),
+            shards: Shards::new(&admin, &moving),
+            admin,
+            moving,
+            progress,
+        }
     }
 
     /// Returns when the metadata has a later phase.
@@ -119,7 +125,7 @@ impl Coordinator {
             }
             MovePhase::Switching => self.switch().await,
             MovePhase::Cleaning => {
-                self.shards.evict(Pace::Background).await?;
+                self.shards.evict(Pace::Gentle).await?;
                 self.shards.finish().await
             }
             MovePhase::Discarding => self.shards.finish().await,

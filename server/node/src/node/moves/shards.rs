@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::{join_all, try_join_all};
 use parking_lot::Mutex;
 use rookery_base::consensus::SharedConsensus;
-use rookery_base::ids::{BrokerId, GroupId, LogIndex, QueueId, SessionId, SessionName, Slot};
+use rookery_base::ids::{BrokerId, CellId, GroupId, LogIndex, QueueId, SessionId, SessionName, Slot};
 use rookery_base::limits::SLOTS;
 use rookery_base::names::named;
 use rookery_base::slots::SlotSet;
@@ -32,12 +32,18 @@ pub(super) enum Pace {
     Background,
     /// Its clients wait.
     Pause,
+    /// Each command occupies a shard's thread for tens of milliseconds.
+    Gentle,
 }
 
 impl Pace {
     /// Runs a few tasks at a time. Each has one batch in memory.
     pub async fn run(self, tasks: Vec<impl Future<Output = Result<(), String>>>) -> Result<(), String> {
-        let turns = Semaphore::new(if self == Self::Pause { 64 } else { 4 });
+        let turns = Semaphore::new(match self {
+            Self::Pause => 64,
+            Self::Background => 4,
+            Self::Gentle => 2,
+        });
         let mut all = Vec::new();
         for task in tasks {
             all.push(async {
@@ -230,7 +236,9 @@ impl Shards {
 
     /// Puts the copies to use, and waits until all nodes have their filters.
     pub async fn install(&self, own: &NodeServices) -> Result<(), String> {
-        Pace::Pause.run(self.targets.iter().map(|shard| self.install_in(own, *shard)).collect()).await
+        // Commits within a home are quick, so a few shards keep the CPUs busy. More would only delay other brokers.
+        let pace = if own.cell == CellId::CLUSTER { Pace::Pause } else { Pace::Gentle };
+        pace.run(self.targets.iter().map(|shard| self.install_in(own, *shard)).collect()).await
     }
 
     async fn install_in(&self, own: &NodeServices, shard: GroupId) -> Result<(), String> {
