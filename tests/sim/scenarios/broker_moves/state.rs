@@ -40,13 +40,15 @@ fn takes_everything_along(s: Scene, target: Target) {
         }
         let reader = s.subscribed("cid", B, "r");
         s.must("the retained message comes", 1000, || s.got(reader) == [retained]);
-        s.must("the will comes", 5000, || s.got(watcher) == [will]);
+        s.run(5000);
+        assert!(s.got(watcher).is_empty(), "the device gets no time to return");
+        s.must("the will comes", 35_000, || s.got(watcher) == [will]);
     }
     s.end_moves();
 }
 
 #[test]
-#[ignore = "cluster: a further scenario"]
+#[ignore = "long: a further scenario"]
 fn open_handshakes_wills_and_retained_messages_move_to_a_home_and_back() {
     scene_of(one_region, |s| takes_everything_along(s, HOME));
 }
