@@ -210,7 +210,8 @@ impl Core {
             return Chosen { assigned: Vec::new(), selection };
         }
         let assigned = groups.iter().filter_map(|&group| {
-            let is_queued = selection.qos != QoS::AtMostOnce && self.tenants[tenant].group_at(group)?.queue.is_some();
+            let is_queued =
+                selection.qos != QoS::AtMostOnce && !self.tenants[tenant].group_at(group)?.queues.is_empty();
             if is_queued { None } else { self.choose_member(now, tenant, group, selection) }
         });
         Chosen { assigned: assigned.collect(), selection }

@@ -1,7 +1,7 @@
 //! One tenant's shared subscriptions on one worker (MQTT 5 §4.8.2): the worker's own members, and the routes to workers
 //! and nodes with members.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,8 +38,9 @@ pub struct Member {
 pub struct Group {
     /// `$share/name/filter`.
     pub filter: Arc<str>,
-    /// The route to the shard that queues its messages of QoS 1 and 2, if one does.
-    pub queue: Option<RouteIndex>,
+    /// The routes to the shards that queue its messages of QoS 1 and 2. There are two while a move switches shards, and
+    /// they can arrive in either order.
+    pub queues: BTreeSet<RouteIndex>,
     /// Set if it is a partition of a named queue. That has no members, and its queue also takes QoS 0.
     pub partition: Option<PartitionTopics>,
     members: BTreeMap<ConnKey, Member>,
@@ -101,7 +102,7 @@ impl Group {
     }
 
     fn is_idle(&self) -> bool {
-        self.members.is_empty() && self.routes.is_empty() && self.queue.is_none()
+        self.members.is_empty() && self.routes.is_empty() && self.queues.is_empty()
     }
 }
 
@@ -128,7 +129,7 @@ impl Groups {
         let partitions = groups.extract_if(.., |id| self.get(*id).is_some_and(|group| group.partition.is_some()));
         let takers =
             partitions.filter_map(|id| self.get(id)).filter(|it| it.partition.is_some_and(|it| it.contains(topic)));
-        let mut routes = Vec::from_iter(takers.filter_map(|group| group.queue));
+        let mut routes = Vec::from_iter(takers.flat_map(|group| &group.queues).copied());
         routes.sort_unstable();
         routes.dedup();
         routes
@@ -138,7 +139,7 @@ impl Groups {
     pub fn add(&mut self, filter: Arc<str>) -> GroupId {
         let group = Group {
             filter: filter.clone(),
-            queue: None,
+            queues: BTreeSet::new(),
             partition: Partition::parse(&filter).map(|partition| partition.topics),
             members: BTreeMap::new(),
             routes: BTreeMap::new(),
@@ -175,7 +176,7 @@ impl Groups {
     /// Notes that there are members at `route`.
     pub fn add_route(&mut self, group: GroupId, route: RouteIndex) {
         match self.table.get_mut(group as usize) {
-            Some(group) if route >= TO_SHARD => group.queue = Some(route),
+            Some(group) if route >= TO_SHARD => _ = group.queues.insert(route),
             Some(group) => _ = group.routes.entry(route).or_default(),
             None => {}
         }
@@ -185,7 +186,7 @@ impl Groups {
     pub fn remove_route(&mut self, group: GroupId, route: RouteIndex) {
         if let Some(group) = self.table.get_mut(group as usize) {
             group.routes.remove(&route);
-            group.queue.take_if(|queue| *queue == route);
+            group.queues.remove(&route);
         }
     }
 
@@ -193,7 +194,7 @@ impl Groups {
     pub fn on_route(&self, route: RouteIndex) -> Vec<Arc<str>> {
         self.table
             .iter()
-            .filter(|(_, g)| g.routes.contains_key(&route) || g.queue == Some(route))
+            .filter(|(_, g)| g.routes.contains_key(&route) || g.queues.contains(&route))
             .map(|(_, g)| g.filter.clone())
             .collect()
     }
@@ -231,6 +232,19 @@ mod tests {
     fn member() -> Member {
         let options = Options { qos: QoS::AtLeastOnce, no_local: false, retain_as_published: false, id: None };
         Member { client: 1, options }
+    }
+
+    #[test]
+    fn a_moved_queue_keeps_its_new_route_in_any_order_of_announcements() {
+        let (old, new) = (TO_SHARD, TO_SHARD + 1);
+        for announced in [[old, new], [new, old]] {
+            let mut groups = Groups::default();
+            let group = groups.add("$share/g/t".into());
+            announced.into_iter().for_each(|route| groups.add_route(group, route));
+            groups.remove_route(group, old);
+            assert_eq!(groups.remove_idle(group), None);
+            assert_eq!(groups.on_route(new), ["$share/g/t".into()]);
+        }
     }
 
     #[test]

@@ -202,7 +202,7 @@ impl Tenant {
         let [mut routes, copies, unqueued] = by_need;
         let named = self.groups.take_partitions(&mut groups, topic);
         routes.extend(&named);
-        routes.extend(groups.iter().filter_map(|group| self.groups.get(*group)?.queue));
+        routes.extend(groups.iter().filter_map(|group| self.groups.get(*group)).flat_map(|group| &group.queues));
         routes.sort_unstable();
         routes.dedup();
         receivers.sort_by_key(|m| m.conn);
