@@ -148,7 +148,7 @@ pub struct Core {
     redirection: Option<Redirection>,
     /// See [`Core::take_passed`].
     passed: BTreeMap<ConnKey, Box<Passed>>,
-    /// A client that was admitted before it came here, and whose CONNECT was read in this step.
+    /// Set when this step reads the CONNECT of a client that is already authenticated.
     greeted: Option<(ConnKey, Box<Admitted>)>,
     /// The last number in a deduplication key, see `mqtt::session::DedupKey`.
     last_dedup_number: u16,

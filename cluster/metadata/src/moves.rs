@@ -163,8 +163,8 @@ impl State {
         self.retained_versions.get(&broker).copied().unwrap_or_default()
     }
 
-    /// The state for a copy of a stopped node. It lacks the brokers that were being restored. A broker that was switching to
-    /// another cell has its old home, where its data is complete.
+    /// The state for a copy of a stopped node. Unfinished restores are left out. Unfinished switches to another cell are
+    /// undone, because only the old home is sure to have all data.
     #[must_use]
     pub fn without_unfinished_moves(&self) -> Self {
         let mut state = self.clone();

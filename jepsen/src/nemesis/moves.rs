@@ -25,7 +25,7 @@ const LEAST: usize = 3;
 type Target = Option<(Home, &'static str)>;
 
 impl Nemesis<'_> {
-    /// Moves some brokers from target to target for the time of `hold`. Then they return to where other faults expect them.
+    /// Moves some brokers repeatedly for the time of `hold`. Then moves them back, because other faults rely on their homes.
     pub(super) async fn move_brokers(&self, kind: &str, hold: Duration) -> Result<()> {
         let mut brokers = self.dice.shuffled(self.stage.movable_brokers());
         brokers.truncate(AT_ONCE);

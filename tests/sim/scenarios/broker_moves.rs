@@ -25,7 +25,7 @@ fn one_region(shape: &mut Shape) {
     shape.shards = 2;
 }
 
-/// A broker that survives its region has one of the shards, so its moves merge and split shards.
+/// In this cluster, `--survive region` gives a broker a single shard. So its moves merge and split shards.
 fn three_regions(shape: &mut Shape) {
     one_region(shape);
     shape.distance = ms(5);

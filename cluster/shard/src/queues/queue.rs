@@ -474,7 +474,7 @@ impl Queue {
         all.map(|&(shard, id)| SessionName { shard, id: SessionId(id.0) })
     }
 
-    /// Gives them their new names, and forgets those that have none.
+    /// Renames the [assigners](Queue::assigners) after a move. An assigner without a new name has ended, and is removed.
     pub(crate) fn rename_assigners(&mut self, new_name: impl Fn(SessionName) -> Option<SessionName>) {
         let Some(handshakes) = &mut self.handshakes else { return };
         for ((shard, id), number) in std::mem::take(&mut handshakes.assigned) {

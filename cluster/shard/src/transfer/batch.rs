@@ -14,7 +14,7 @@ pub(super) enum CopyCursor {
     Queues {
         /// Its ID in the source.
         from: QueueId,
-        /// Where that queue ended when this pass reached it. Publishers may be faster than the copy.
+        /// The pass copies the queue only up to this position, because publishers may be faster than the copy.
         until: Option<u64>,
     },
     /// After this open handshake. Only a frozen shard sends handshakes.

@@ -182,7 +182,7 @@ pub enum Denied {
     /// The queue for its check is full.
     #[error("too many clients wait for the check of their credentials")]
     Busy,
-    /// Logins of this user from this address are throttled, and this one waited too long for its turn.
+    /// The login timed out in the throttle for its user name and address.
     #[error("the password was not checked: too many failed logins for this user from this address")]
     Throttled,
     /// The check of its password needs more memory than is free.

@@ -44,7 +44,7 @@ pub struct RestoreOptions {
     /// Name or ID of its namespace in the backup.
     #[arg(long = "namespace", visible_alias = "ns", value_name = "NAMESPACE")]
     saved_namespace: Option<String>,
-    /// Restore it under this name, and so with another host name.
+    /// Restore the broker under this name. Its host name changes too.
     #[arg(long, value_name = "NAME")]
     new_name: Option<String>,
     /// Restore it into this namespace. Default: the one with the name that the backup has.

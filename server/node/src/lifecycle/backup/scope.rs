@@ -28,7 +28,7 @@ impl Scope {
         Ok(scope)
     }
 
-    /// Whether the backup has this broker. It lacks one whose restore had not finished when it began.
+    /// Whether the backup includes this broker. It skips brokers that were still being restored when the backup began.
     pub fn has(&self, state: &State, broker: BrokerId) -> bool {
         self.only.is_none_or(|only| only == broker)
             && !self.incomplete.contains(&broker)

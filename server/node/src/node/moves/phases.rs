@@ -23,7 +23,7 @@ use crate::node::services::NodeServices;
 
 const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
 const REPORT_EVERY: Duration = Duration::from_secs(1);
-/// An attempt that runs for so long has got past the last one's obstacle. Every call has a shorter deadline.
+/// The reported obstacle is cleared when an attempt has run for this long without an error.
 const OBSTACLE_GONE_AFTER: Duration = Duration::from_secs(15);
 /// After a pass this short, little is left for the pause.
 const SHORT_PASS: Duration = Duration::from_secs(1);
