@@ -288,7 +288,6 @@ fn advance(state: &mut State, cx: Cx, mut moving: BrokerMove) -> Result<(), Refu
     let next = match moving.phase {
         MovePhase::Copying => {
             moving.pauses = moving.pauses.saturating_add(1);
-            state.pauses.insert(moving.broker, cx.index);
             MovePhase::Pausing
         }
         MovePhase::Pausing => {
@@ -317,10 +316,14 @@ fn advance(state: &mut State, cx: Cx, mut moving: BrokerMove) -> Result<(), Refu
 
 fn enter(state: &mut State, cx: Cx, moving: BrokerMove, phase: MovePhase) {
     let id = moving.broker;
+    let begins_pause = phase.is_paused() && !moving.phase.is_paused();
+    if begins_pause {
+        state.pauses.insert(id, cx.index);
+    }
     let moving = Arc::new(BrokerMove { phase, step: cx.index, phase_began: cx.at, ..moving });
     state.moves.insert(id, moving.clone());
     if state.broker(id).is_some() {
-        state.note(cx.index, Change::Broker { id, restricts: phase == MovePhase::Pausing });
+        state.note(cx.index, Change::Broker { id, restricts: begins_pause });
     } else if phase.is_over() {
         state.moves.remove(&id);
     }

@@ -264,17 +264,19 @@ fn recovered_shards_repeat_the_end_of_a_move() {
     let recover = |log: &mut Log, cell: CellId| {
         let sources = [(cell.group(rookery_base::ids::GroupId(1)), NodeId(1))].into();
         log.done(CommandBody::Maintenance(Maintenance::Recovery(RecoveryStep::Begin { lost: [].into(), sources })));
-        moving(log).phase
+        let begins_pause = log.state.last_pause(BROKER) == LogIndex(log.index);
+        (moving(log).phase, begins_pause)
     };
     let mut log = cluster();
     log.done(begin(home("eu")));
     advance(&mut log, TO_THE_END);
-    assert_eq!(recover(&mut log, CellId::CLUSTER), Cleaning);
-    assert_eq!(recover(&mut log, CellId(1)), Switching);
+    assert_eq!(recover(&mut log, CellId::CLUSTER), (Cleaning, false));
+    assert_eq!(recover(&mut log, CellId(1)), (Switching, true));
+    assert_eq!(recover(&mut log, CellId(1)), (Switching, false));
     advance(&mut log, &[Cleaning, Done]);
     log.done(begin(None));
     advance(&mut log, &[Pausing]);
     log.done(change(MoveChange::Cancel));
     advance(&mut log, &[Discarding, Cancelled]);
-    assert_eq!(recover(&mut log, CellId(1)), Reverting);
+    assert_eq!(recover(&mut log, CellId(1)), (Reverting, true));
 }
