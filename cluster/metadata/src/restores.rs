@@ -198,7 +198,7 @@ fn check_account(state: &State, id: BrokerId, new: &NewRestore) -> Result<(), Re
     let is_another = |account: AccountId| state.account(account).is_some() && state.account_of(id) != Some(account);
     if !new.is_trusted && deleted_from.into_iter().chain(new.account).any(is_another) {
         return Err(Refused::precondition(
-            "this broker belonged to another account, whose users and data it has; restore it there, or add --trust",
+            "this backup contains another account's users and data; restore it into that account, or add --trust",
         ));
     }
     Ok(())

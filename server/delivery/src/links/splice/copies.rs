@@ -196,13 +196,13 @@ impl Splice<'_> {
                 for topic in missing.keys() {
                     self.history.missed_deletions.note(topic, b"");
                 }
-                "it has not restarted, so they were deleted there or its ACL hides them".to_owned()
+                "that broker has not restarted, so they are either deleted or hidden by its ACL".to_owned()
             }
             Finding::Unknown => format!("without {UPTIME_TOPIC}, the bridge cannot tell a restart from a deletion"),
         };
         if let Some(first) = missing.keys().next() {
             self.history.refusal = Some(format!(
-                "retained messages that the other broker lacks are kept here and not sent back ({}, such as {:?}): {why}",
+                "{} retained message(s), such as {:?}, are missing on the other broker and were not sent back: {why}",
                 missing.len(),
                 cut(first)
             ));
