@@ -25,11 +25,17 @@ impl Numbered for DiffShard {
     type Response = Result<Batch, String>;
 }
 
-/// Whether a cell has room for more of a broker's backup. The reply has the cell's lag, as in [`DiffShard::target_lag`].
+/// Whether a node has room for more data of a move or a restore. The reply has the cell's lag, as in
+/// [`DiffShard::target_lag`].
 #[derive(Clone, Serialize, Deserialize)]
-pub struct RoomForRestore(pub BrokerId);
+pub struct RoomForCopy {
+    /// The broker.
+    pub broker: BrokerId,
+    /// The shards that get its data.
+    pub shards: Vec<GroupId>,
+}
 
-impl Numbered for RoomForRestore {
+impl Numbered for RoomForCopy {
     const NUMBER: u8 = 70;
     const DEADLINE: Duration = Duration::from_secs(5);
     type Response = Result<i64, String>;

@@ -63,7 +63,7 @@ pub fn handlers(admin: &Arc<Admin>) -> Handlers {
     table.add_numbered(cells, copy_metadata);
     table.add_numbered(cells, copy_retained);
     table.add_numbered(cells, set_queue);
-    table.add_numbered(cells, super::moves::load::room);
+    table.add_numbered(cells, super::moves::room::answer);
     table.add_numbered(admin, change_pin);
     table.add_numbered(cells, copy_pinned_owners);
     table.add_numbered(cells, copy_pinned_messages);

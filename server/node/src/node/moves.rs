@@ -4,6 +4,7 @@ pub(super) mod load;
 mod phases;
 mod progress;
 pub(super) mod retained;
+pub(super) mod room;
 mod shards;
 
 use std::collections::BTreeMap;

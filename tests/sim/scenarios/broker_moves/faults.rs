@@ -1,5 +1,6 @@
 //! Nodes and regions fail during a move.
 
+use rookery_base::disk::Disk;
 use rookery_check::history::{Effect, Event};
 use rookery_metadata::BrokerShards;
 
@@ -213,6 +214,29 @@ fn a_pause_that_cannot_finish_is_given_up_and_repeated() {
         s.run(2000);
         s.serves_at(C);
         assert_eq!(s.move_ends(), Done);
+    });
+}
+
+#[test]
+#[ignore = "long: a further scenario"]
+fn a_move_is_cancelled_before_its_pause_if_a_disk_of_the_target_is_nearly_full() {
+    scene_of(three_regions, |s| {
+        let (disk, root) = (s.machine(B).disk.clone(), std::path::Path::new("/"));
+        disk.create(&root.join("filler")).unwrap().write_at(0, &vec![0; 4 << 20]).unwrap();
+        disk.set_capacity(Some(u64::MAX));
+        let (free, size) = disk.space(root).unwrap();
+        disk.set_capacity(Some((size - free) / 2 * 3));
+        // A node looks at its disk when queues change.
+        s.away("kay", A, AtLeastOnce);
+        s.many(s.up("ann", A), 1);
+        s.run(2500);
+        s.starts_move(SURVIVING);
+        assert_eq!(s.move_ends(), Cancelled);
+        let ended = s.latest_move().expect("a move");
+        assert_eq!(ended.pauses, 0);
+        assert!(ended.cancelled.as_ref().is_some_and(|why| why.contains("nearly full")), "{ended:?}");
+        disk.set_capacity(None);
+        s.end_moves();
     });
 }
 

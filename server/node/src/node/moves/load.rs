@@ -1,20 +1,17 @@
 //! Stores a part of a backup for a broker that is being restored. Errors are texts for the operator.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use rookery_admin::api::RestoredData;
-use rookery_base::ids::{CellId, GroupId, SessionName};
+use rookery_base::ids::{GroupId, SessionName};
 use rookery_cluster::feeds::with_dates;
 use rookery_metadata::{BrokerMove, MovePhase, State};
-use rookery_query::transfer::RoomForRestore;
 use rookery_shard::{BackupEntry, LoadedMember, TransferAction, TransferOutcome};
 use rookery_storage::retained::Lag;
 
-use super::retained;
-use super::shards::{Pace, Shards, check_room, unexpected};
+use super::shards::{Pace, Shards, unexpected};
+use super::{retained, room};
 use crate::node::admin::Admin;
-use crate::node::cells::Cells;
 
 /// Members in one command. Each repeats its client ID, so together they may be much larger than the part.
 const MEMBERS: usize = 128;
@@ -24,8 +21,7 @@ pub(crate) async fn load(admin: &Admin, data: RestoredData) -> Result<(), String
     let view = admin.metadata.view();
     let moving = view.move_of(data.broker).filter(|it| it.phase == MovePhase::Restoring);
     let moving = moving.ok_or("the restore has ended")?;
-    let room = admin.queries.ask_any(moving.target.cell(), RoomForRestore(data.broker)).await;
-    let lag = room.ok_or("no node that can serve the broker responds")??;
+    let lag = room::check(admin, moving).await?.ok_or("no node that can serve the broker responds")?;
     if !data.retained.is_empty() {
         retained::restore(&admin.queries, &view, data.broker, data.retained).await?;
     }
@@ -37,16 +33,6 @@ pub(crate) async fn load(admin: &Admin, data: RestoredData) -> Result<(), String
         tasks.push(loader.load(shard, entries));
     }
     Pace::Background.run(tasks).await
-}
-
-pub(crate) async fn room(
-    cells: Arc<Cells>,
-    cell: CellId,
-    RoomForRestore(broker): RoomForRestore,
-) -> Option<Result<i64, String>> {
-    let own = cells.get(cell).filter(|own| own.serves())?;
-    let room = own.metadata.view().shards_of(cell).try_for_each(|shard| check_room(&own, broker, shard));
-    Some(room.map(|()| own.store.lag().0))
 }
 
 struct Loader<'a> {

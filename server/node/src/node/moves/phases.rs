@@ -12,19 +12,18 @@ use rookery_base::ids::CellId;
 use rookery_base::names::named;
 use rookery_metadata::{BrokerHome, BrokerMove, CommandBody, MoveChange, MovePhase, MoveProgress};
 use rookery_shard::Gate;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tokio::try_join;
 
 use super::progress::Progress;
-use super::retained;
 use super::shards::{Pace, Shards};
+use super::{retained, room};
 use crate::node::admin::Admin;
 use crate::node::services::NodeServices;
 
 const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
 const REPORT_EVERY: Duration = Duration::from_secs(1);
-/// The reported obstacle is cleared when an attempt has run for this long without an error.
-const OBSTACLE_GONE_AFTER: Duration = Duration::from_secs(15);
+const CHECK_ROOM_EVERY: Duration = Duration::from_secs(1);
 /// After a pass this short, little is left for the pause.
 const SHORT_PASS: Duration = Duration::from_secs(1);
 /// The first pause is given up after this time, and each further one may take that much longer.
@@ -60,20 +59,31 @@ impl Coordinator {
         if phase == MovePhase::Copying && pauses > 0 {
             sleep(BETWEEN_PAUSES).await;
         }
-        let is_done = tokio::select! {
-            () = self.work_until_done() => true,
-            () = sleep(PAUSE_LIMIT * pauses), if phase == MovePhase::Pausing => false,
-            () = self.target_lost(), if phase == MovePhase::Pausing => false,
-            reason = self.lack_of_room(), if phase == MovePhase::Copying => {
-                return self.propose(MoveChange::GiveUp(step, reason)).await;
-            }
+        let change = tokio::select! {
+            change = self.outcome() => change,
             never = self.report_regularly() => match never {},
         };
-        // Clients would wait for a report at the end of a pause.
-        if phase == MovePhase::Copying || !is_done {
+        // Clients would wait for a report at the end of a successful pause.
+        if phase == MovePhase::Copying || change == MoveChange::Revert(step) {
             self.propose(MoveChange::Report(step, self.report())).await;
         }
-        self.propose(if is_done { MoveChange::Advance(step) } else { MoveChange::Revert(step) }).await;
+        self.propose(change).await;
+    }
+
+    /// Does the work, and returns the change that ends the phase.
+    async fn outcome(&self) -> MoveChange {
+        let BrokerMove { phase, step, pauses, .. } = *self.moving;
+        match phase {
+            MovePhase::Copying => match self.copy_if_it_fits().await {
+                Ok(()) => MoveChange::Advance(step),
+                Err(reason) => MoveChange::GiveUp(step, reason),
+            },
+            _ => tokio::select! {
+                () = self.work_until_done() => MoveChange::Advance(step),
+                () = sleep(PAUSE_LIMIT * pauses), if phase == MovePhase::Pausing => MoveChange::Revert(step),
+                () = self.target_lost(), if phase == MovePhase::Pausing => MoveChange::Revert(step),
+            },
+        }
     }
 
     /// Returns when the new home has lost its majority. Clients need not wait for the time limit of such a pause.
@@ -84,28 +94,27 @@ impl Coordinator {
         self.progress.lock().set_obstacle("too few nodes of the new home are live");
     }
 
-    /// Returns when the copy does not fit. If it stayed, the brokers that are being served would have no room either.
-    async fn lack_of_room(&self) -> String {
-        loop {
-            sleep(REPORT_EVERY).await;
-            if let Ok(Err(reason)) = self.target().map(|target| self.shards.check_targets(&target)) {
-                return reason;
+    /// Fails if the copy does not fit, either while it grows or when it is complete.
+    async fn copy_if_it_fits(&self) -> Result<(), String> {
+        let check = || room::check(&self.admin, &self.moving);
+        let lack_of_room = async {
+            loop {
+                sleep(CHECK_ROOM_EVERY).await;
+                if let Err(reason) = check().await {
+                    return reason;
+                }
             }
+        };
+        tokio::select! {
+            () = self.work_until_done() => check().await.map(drop),
+            reason = lack_of_room => Err(reason),
         }
     }
 
     async fn work_until_done(&self) {
         let (began, mut failures) = (self.clock.now(), 0);
         loop {
-            let mut attempt = Box::pin(self.work());
-            let result = match timeout(OBSTACLE_GONE_AFTER, &mut attempt).await {
-                Ok(result) => result,
-                Err(_) => {
-                    self.progress.lock().set_obstacle("");
-                    attempt.await
-                }
-            };
-            let Err(obstacle) = result else { return };
+            let Err(obstacle) = Box::pin(self.work()).await else { return };
             // A new home or a new leader needs a moment, which is not worth a report.
             if self.clock.now().since(began) >= REPORT_EVERY && self.progress.lock().set_obstacle(&obstacle) {
                 tracing::warn!(broker = %self.moving.broker, %obstacle, "the move of a broker waits");
@@ -150,7 +159,6 @@ impl Coordinator {
                 }
             };
             try_join!(self.shards.copy(&target, Pace::Background, &self.progress), retained)?;
-            self.progress.lock().set_obstacle("");
             let took = self.clock.now().since(began);
             if took <= SHORT_PASS || took >= last / 4 * 3 {
                 return Ok(());

@@ -8,7 +8,6 @@ use parking_lot::Mutex;
 use rookery_base::consensus::SharedConsensus;
 use rookery_base::ids::{BrokerId, CellId, GroupId, LogIndex, QueueId, SessionId, SessionName, Slot};
 use rookery_base::limits::SLOTS;
-use rookery_base::names::named;
 use rookery_base::slots::SlotSet;
 use rookery_metadata::{BrokerMove, Metadata};
 use rookery_query::Queries;
@@ -67,17 +66,6 @@ pub(super) struct Shards {
     routes: BTreeMap<(GroupId, GroupId), SlotSet>,
 }
 
-/// A copy must not take the room that the target's brokers need.
-pub(super) fn check_room(own: &NodeServices, broker: BrokerId, target: GroupId) -> Result<(), String> {
-    if own.feeds.get().is_some_and(|feeds| feeds.is_disk_low(target)) {
-        return Err(format!("a disk of shard {target} is nearly full"));
-    }
-    if !own.budgets.has_room_for_sessions(broker) {
-        return Err(format!("node {} has no memory for more sessions of this broker", named(own.node)));
-    }
-    Ok(())
-}
-
 pub(super) fn unexpected(shard: GroupId) -> String {
     format!("shard {shard} gave an unexpected answer")
 }
@@ -124,14 +112,13 @@ impl Shards {
 
     /// Makes one pass.
     pub async fn copy(&self, own: &NodeServices, pace: Pace, progress: &Mutex<Progress>) -> Result<(), String> {
-        pace.run(self.routes.keys().map(|route| self.copy_route(own, *route, pace, progress)).collect()).await
+        pace.run(self.routes.keys().map(|route| self.copy_route(own, *route, progress)).collect()).await
     }
 
     async fn copy_route(
         &self,
         own: &NodeServices,
         route @ (source, target): (GroupId, GroupId),
-        pace: Pace,
         progress: &Mutex<Progress>,
     ) -> Result<(), String> {
         let mut action = TransferAction::List(source);
@@ -141,20 +128,12 @@ impl Shards {
             };
             progress.lock().set_staged(route, size);
             let Some(inventory) = next else { return Ok(()) };
-            if pace == Pace::Background {
-                check_room(own, self.broker, target)?;
-            }
             let request = DiffRequest { broker: self.broker, slots: self.routes[&route].clone(), inventory };
             let query = DiffShard { shard: source, request, target_lag: own.store.lag().0 };
             let reply = self.queries.ask_leader(source, query).await;
             let batch = reply.ok_or_else(|| format!("no leader of shard {source} responds"))??;
             action = TransferAction::Stage(source, Box::new(batch));
         }
-    }
-
-    /// Fails if a target has no room for more.
-    pub fn check_targets(&self, own: &NodeServices) -> Result<(), String> {
-        self.targets.iter().try_for_each(|target| check_room(own, self.broker, *target))
     }
 
     /// Closes the source's shards, and waits until all are quiet.
