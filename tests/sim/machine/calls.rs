@@ -22,6 +22,8 @@ pub enum Call {
     Granted,
     /// Any other notice of a shard's leader.
     Notice,
+    /// A node asks whether another has applied a change of the metadata.
+    WaitApplied,
 }
 
 /// For a kind of call to a node: how many were made, and the numbers of those that are lost.
@@ -103,6 +105,9 @@ impl ControlClient for Lossy {
     }
 
     fn wait_applied(&self, node: NodeId, index: LogIndex, within: Duration) -> Answer<'_, Incarnation> {
+        if self.lost.loses(Call::WaitApplied, node) {
+            return Box::pin(std::future::ready(Err(ControlError::Unreachable)));
+        }
         self.inner.wait_applied(node, index, within)
     }
 }

@@ -1,6 +1,7 @@
 //! `broker move`, under the workloads of the random runs.
 
 mod faults;
+mod overlap;
 mod retained;
 mod state;
 

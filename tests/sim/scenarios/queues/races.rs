@@ -4,7 +4,7 @@ use super::super::scene::{CLIENTS, scene_with};
 use super::*;
 
 impl Scene {
-    fn shard_of(&self, client: &str) -> GroupId {
+    pub fn shard_of(&self, client: &str) -> GroupId {
         let view = self.machine(A).administration().expect("it runs").metadata.view();
         view.group_of_client(self.broker(A), client)
     }

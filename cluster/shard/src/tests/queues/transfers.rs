@@ -150,6 +150,16 @@ fn after_a_long_pause_a_client_has_time_to_return() {
 }
 
 #[test]
+fn the_source_reports_its_usage_as_soon_as_it_has_deleted_its_copy() {
+    let [mut source] = shards();
+    source.offline_subscriber("c");
+    source.publish(&[publish("t", "a")]);
+    assert!(!source.machine.observer().has_reported_usage);
+    source.transfer(SWITCHING, TransferAction::Evict(all_slots(), QueueId(0)));
+    assert!(source.machine.observer().has_reported_usage);
+}
+
+#[test]
 fn a_cancelled_move_leaves_nothing_in_the_target() {
     let [mut source, mut target] = shards();
     source.offline_subscriber("c");
