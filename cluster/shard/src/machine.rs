@@ -14,7 +14,7 @@ pub trait Observer: Send + 'static {
     fn applied(&mut self, index: LogIndex, view: ShardView, effects: Vec<Effect>);
 
     /// An entry has added these messages to queues, and has led to `state`. Comes before [`Observer::applied`] and before
-    /// any snapshot with it. There may be none if [`Queued::must_report_usage`] is set.
+    /// any snapshot with it.
     fn queued(&mut self, queued: &Queued, state: &ShardState);
 
     /// An entry has done more to queues. Comes after [`Observer::queued`].
@@ -75,7 +75,7 @@ impl<O: Observer> Machine<O> {
     }
 
     fn end_entry(&mut self) {
-        if !self.entry.1.is_empty() || self.entry.1.must_report_usage {
+        if !self.entry.1.is_empty() {
             self.observer.queued(&std::mem::take(&mut self.entry.1), &self.state);
         }
         if !self.state.queues.news.is_empty() {

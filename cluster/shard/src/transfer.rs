@@ -161,11 +161,7 @@ impl ShardState {
                 transfer.set_gate(Gate::Closed);
                 TransferOutcome::Installed(self.install(broker, step).then_some(self.queues.filters_version))
             }
-            TransferAction::Evict(slots, from) => {
-                // Until the report, nodes count both copies against the broker's limits, and would drop new messages.
-                queued.must_report_usage = true;
-                TransferOutcome::Evicted(self.evict(broker, &slots, from))
-            }
+            TransferAction::Evict(slots, from) => TransferOutcome::Evicted(self.evict(broker, &slots, from)),
             TransferAction::Load(entries) => {
                 transfer.set_gate(Gate::Closed);
                 TransferOutcome::Loaded(self.load(broker, step, entries, queued))

@@ -20,6 +20,7 @@ use rookery_storage::messages::{Amount, Key, MessageStore};
 use tokio::time::sleep;
 
 use super::replica::Replica;
+use super::usage::ShardUsage;
 use super::{DiskFill, Feeds, FeedsConfig, named};
 
 /// Time between two rounds while queues change, and otherwise.
@@ -95,7 +96,7 @@ pub(super) async fn run(feeds: Feeds) {
                     running.push(look_at_disk(config.clone()).boxed());
                 }
                 for (shard, replica) in replicas.into_iter().filter(|(shard, _)| config.consensus.status(*shard).leads) {
-                    replica.source.set_usage(config.clock.now(), replica.read(|state| state.queue_usage().clone()));
+                    replica.source.set_usage(config.clock.now(), replica.read(ShardUsage::of));
                     replica.source.end_links_of(|node| config.meta.has_ended(node));
                     replica.source.dispatch(|dispatchers| dispatchers.tick());
                     // The pause of a move waits for these queues.

@@ -27,6 +27,7 @@ mod source;
 #[cfg(test)]
 mod tests;
 mod transfer;
+mod usage;
 mod wire;
 
 use std::collections::BTreeMap;

@@ -2,12 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rookery_base::ids::{BrokerId, GroupId};
+use rookery_base::ids::{BrokerId, GroupId, LogIndex};
 use rookery_base::level::Level;
 use rookery_base::limits::{SMALL_BROKER_BYTES, disk_low_watermark, disk_reserve};
 use rookery_shard::worker_api::Refusals;
 use rookery_shard::{BrokerFill, QueueLimits, QueueSize, WhenFull};
 use serde::{Deserialize, Serialize};
+
+use super::usage::BrokerUsage;
 
 /// Stands among the shards for the disks that only retained messages need. No queue is in this group.
 const RETAINING: GroupId = GroupId::METADATA;
@@ -21,6 +23,9 @@ pub struct BrokerQueueLimits {
     pub total: QueueSize,
     /// How long a session may be offline, seconds. `None` if the broker is unknown.
     pub session_expiry: Option<u32>,
+    /// The step of the broker's latest pause, or 0. A shard's usage counts only if its gate has opened since then. Any other
+    /// report may include queues that have moved to another shard.
+    pub last_pause: LogIndex,
 }
 
 /// How full a disk is. That decides which brokers may still queue or retain messages on it.
@@ -75,8 +80,8 @@ pub(super) struct Pressure {
     own_disk: DiskFill,
     /// Each shard's last report of [`Disks::others`].
     other_disks: BTreeMap<GroupId, DiskFill>,
-    /// Only brokers and shards with messages.
-    usage: BTreeMap<BrokerId, BTreeMap<GroupId, QueueSize>>,
+    /// Only brokers and shards with messages. Each size has the step of its report.
+    usage: BTreeMap<BrokerId, BTreeMap<GroupId, (QueueSize, LogIndex)>>,
     /// Only brokers without room.
     fills: BTreeMap<BrokerId, BrokerFill>,
     /// The bytes of each broker's retained messages. Kept up to date only while a disk is low.
@@ -95,25 +100,19 @@ impl Pressure {
         self.fills.keys().copied().collect()
     }
 
-    /// Takes a shard's [`Reply::Usage`](super::wire::Reply::Usage).
+    /// Takes a shard's report of usage.
     pub(super) fn on_usage(
         &mut self,
         shard: GroupId,
-        (changes, is_whole): (Vec<(BrokerId, QueueSize)>, bool),
+        (changes, is_whole): (Vec<BrokerUsage>, bool),
         limits: impl Fn(BrokerId) -> BrokerQueueLimits,
     ) {
         let earlier = self.usage.iter().filter(|(_, shards)| is_whole && shards.contains_key(&shard));
-        let mut all: BTreeMap<_, _> = earlier.map(|(broker, _)| (*broker, QueueSize::default())).collect();
-        all.extend(changes);
-        for (broker, size) in all {
-            let shards = self.usage.entry(broker).or_default();
-            match size.messages {
-                0 => shards.remove(&shard),
-                _ => shards.insert(shard, size),
-            };
-            if shards.is_empty() {
-                self.usage.remove(&broker);
-            }
+        let mut all: BTreeMap<_, _> =
+            earlier.map(|(broker, _)| (*broker, (QueueSize::default(), LogIndex(0)))).collect();
+        all.extend(changes.into_iter().map(|(broker, size, step)| (broker, (size, step))));
+        for (broker, report) in all {
+            self.usage.entry(broker).or_default().insert(shard, report);
             self.compare(broker, limits(broker));
         }
         self.find_large_brokers();
@@ -124,7 +123,13 @@ impl Pressure {
         Vec::from_iter(self.usage.keys().copied()).into_iter().for_each(|broker| self.compare(broker, limits(broker)));
     }
 
-    fn compare(&mut self, broker: BrokerId, BrokerQueueLimits { each, total, .. }: BrokerQueueLimits) {
+    /// Drops the empty and outdated reports, and compares the rest with the limit.
+    fn compare(&mut self, broker: BrokerId, BrokerQueueLimits { each, total, last_pause, .. }: BrokerQueueLimits) {
+        let shards = self.usage.entry(broker).or_default();
+        shards.retain(|_, (size, step)| size.messages > 0 && *step >= last_pause);
+        if shards.is_empty() {
+            self.usage.remove(&broker);
+        }
         let fill = self.held(broker).map(|held| BrokerFill::of(held, total)).filter(|fill| *fill != BrokerFill::Room);
         self.fills.remove(&broker);
         self.fills.extend(fill.map(|fill| (broker, fill)));
@@ -133,13 +138,13 @@ impl Pressure {
     }
 
     pub(super) fn held(&self, broker: BrokerId) -> Option<QueueSize> {
-        self.usage.get(&broker).map(|shards| shards.values().fold(QueueSize::default(), |all, one| all + *one))
+        self.usage.get(&broker).map(|shards| shards.values().fold(QueueSize::default(), |all, (one, _)| all + *one))
     }
 
     /// What a broker's queues hold in the other shards.
     pub(super) fn held_outside(&self, broker: BrokerId, shard: GroupId) -> QueueSize {
         let others = self.usage.get(&broker).into_iter().flatten().filter(|(other, _)| **other != shard);
-        others.fold(QueueSize::default(), |all, (_, one)| all + *one)
+        others.fold(QueueSize::default(), |all, (_, (one, _))| all + *one)
     }
 
     /// A broker is large if its queued and retained bytes are at least the average of the brokers with messages.
@@ -225,7 +230,7 @@ mod tests {
     fn holds(pressure: &mut Pressure, broker: u128, bytes: u64) {
         let size = QueueSize { messages: bytes.min(1), bytes };
         let total = QueueSize { messages: u64::MAX, bytes: u64::MAX };
-        pressure.on_usage(SHARD, (vec![(BrokerId(broker), size)], false), |_| BrokerQueueLimits {
+        pressure.on_usage(SHARD, (vec![(BrokerId(broker), size, LogIndex(0))], false), |_| BrokerQueueLimits {
             total,
             ..<_>::default()
         });
@@ -282,6 +287,25 @@ mod tests {
         assert_eq!((refused(&pressure), pressure.shards_without_room()), (vec![], 0));
         pressure.on_disks(SHARD, Disks::default());
         assert!(!refuses_retained(&pressure));
+    }
+
+    #[test]
+    fn a_moved_queue_counts_once_although_the_reports_of_its_source_are_late() {
+        let (broker, source, target) = (BrokerId(1), SHARD, GroupId(2));
+        let size = |messages: u64| QueueSize { messages, bytes: messages };
+        let report = |messages: u64, step: u64| (vec![(broker, size(messages), LogIndex(step))], false);
+        let before = BrokerQueueLimits { total: size(16), ..<_>::default() };
+        let after = BrokerQueueLimits { last_pause: LogIndex(5), ..before };
+        let mut pressure = Pressure::default();
+        pressure.on_usage(source, report(11, 0), |_| before);
+        assert_eq!(pressure.held_outside(broker, target), size(11));
+        pressure.on_limits(|_| after);
+        assert_eq!(pressure.held_outside(broker, target), size(0));
+        pressure.on_usage(target, report(10, 6), |_| after);
+        pressure.on_usage(source, report(12, 0), |_| after);
+        assert_eq!((pressure.held(broker), pressure.fill(broker)), (Some(size(10)), BrokerFill::Room));
+        pressure.on_usage(source, report(2, 6), |_| after);
+        assert_eq!(pressure.held(broker), Some(size(12)), "the queues that have stayed count again");
     }
 
     #[test]

@@ -2,17 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
+use std::sync::Arc;
 
-use imbl::ordmap::DiffItem;
 use rookery_base::ids::{Epoch, Incarnation, QueueId};
 use rookery_shard::dispatch::{Dispatchers, LinkId};
 use rookery_shard::worker_api::{Consumer, ConsumerOrder, FeedOrder, Job, Reader, Stretch};
-use rookery_shard::{FilterChange, QueueSize, QueueUsage, QueuedFilters};
+use rookery_shard::{FilterChange, QueuedFilters};
 use rookery_storage::messages::{Amount, Key, Positions};
 
 use super::expected::Expectations;
 use super::journal::Journal;
 use super::pressure::{DiskFill, Disks};
+use super::usage::ShardUsage;
 use super::wire::{Cursor, Reply, Request, frames};
 
 /// Versions of the filters that a node may not have applied. Further changes are collected into one version.
@@ -27,7 +28,7 @@ pub(super) struct Readers {
     pub(super) journal: Journal,
     expected: Expectations,
     /// `None` until this node has led the shard for a moment.
-    usage: Option<QueueUsage>,
+    usage: Option<Arc<ShardUsage>>,
     by_queue: BTreeMap<QueueId, Reading>,
     /// The queues whose readers have opened, or whose messages were removed, since [`Readers::find_removed`].
     unchecked: BTreeSet<QueueId>,
@@ -71,7 +72,7 @@ struct Follower {
     disk: Disks,
     /// What it was last told about disks, and about what the queues hold.
     told_disk: Option<Disks>,
-    told_usage: Option<QueueUsage>,
+    told_usage: Option<Arc<ShardUsage>>,
 }
 
 /// The versions of the filters that a node has asked about on its link.
@@ -157,9 +158,9 @@ impl Readers {
         self.woken = self.links.keys().copied().collect();
     }
 
-    pub(super) fn set_usage(&mut self, usage: QueueUsage) {
-        if self.has_links() && self.usage.as_ref().is_none_or(|known| !known.ptr_eq(&usage)) {
-            self.usage = Some(usage);
+    pub(super) fn set_usage(&mut self, usage: ShardUsage) {
+        if self.has_links() && self.usage.as_ref().is_none_or(|known| !known.is_same(&usage)) {
+            self.usage = Some(Arc::new(usage));
             self.wake_all();
         }
     }
@@ -360,15 +361,10 @@ impl Readers {
         replies.extend(follower.removed.drain(..).map(Reply::Removed));
         replies.extend((follower.told_disk.replace(fullest) != Some(fullest)).then(|| fullest.reply()));
         if let Some(now) =
-            self.usage.as_ref().filter(|now| follower.told_usage.as_ref().is_none_or(|it| !it.ptr_eq(now)))
+            self.usage.as_ref().filter(|now| follower.told_usage.as_ref().is_none_or(|it| !Arc::ptr_eq(it, now)))
         {
             let told = follower.told_usage.replace(now.clone());
-            let (is_whole, told) = (told.is_none(), told.unwrap_or_default());
-            let changes = Vec::from_iter(told.diff(now).map(|change| match change {
-                DiffItem::Add(broker, size) | DiffItem::Update { new: (broker, size), .. } => (*broker, *size),
-                DiffItem::Remove(broker, _) => (*broker, QueueSize::default()),
-            }));
-            replies.extend((is_whole || !changes.is_empty()).then_some(Reply::Usage { changes, is_whole }));
+            replies.extend(now.reply_after(told.as_deref()));
         }
         replies
     }

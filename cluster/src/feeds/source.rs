@@ -20,13 +20,14 @@ use rookery_shard::worker_api::{
     Fate, Job, QueueReport, QueueReports, Reader, ReportedMessages, Stretch, TRACE_ABANDONED, TRACES_OF_BROKER,
     TraceWanted,
 };
-use rookery_shard::{ClaimKey, News, Queue, QueueUsage, Queued, QueuedFilters, QueuedMessage, ShardState};
+use rookery_shard::{ClaimKey, News, Queue, Queued, QueuedFilters, QueuedMessage, ShardState};
 use rookery_storage::messages::{Amount, Key, Message, MessageStore, Positions};
 use tokio::sync::Notify;
 use tokio::time::{Sleep, sleep};
 
 use super::Sources;
 use super::readers::{NextFilters, Readers, Turn, message_replies};
+use super::usage::ShardUsage;
 use super::wire::{FRAME_BYTES, Reply, Request};
 
 /// Readers whose messages one call of the blocking threads reads.
@@ -106,7 +107,7 @@ impl Source {
     }
 
     /// The queues hold this much now. Also ends the traces for which nobody asks any more.
-    pub(super) fn set_usage(&self, now: Moment, usage: QueueUsage) {
+    pub(super) fn set_usage(&self, now: Moment, usage: ShardUsage) {
         self.change(|readers| readers.set_usage(usage));
         self.state.lock().traces.retain(|_, all| {
             all.retain(|(_, asked)| now.since(*asked) < TRACE_ABANDONED);
@@ -127,7 +128,7 @@ impl Source {
     pub(super) fn queued(&self, queued: &Queued, state: &ShardState) {
         self.change(|readers| {
             if queued.must_report_usage {
-                readers.set_usage(state.queue_usage().clone());
+                readers.set_usage(ShardUsage::of(state));
             }
             for queue in readers.has_readers().then(|| queued.queues()).into_iter().flatten() {
                 readers.touch(queue);

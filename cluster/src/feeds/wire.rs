@@ -9,6 +9,7 @@ use rookery_storage::messages::Positions;
 use serde::{Deserialize, Serialize};
 
 use super::pressure::{DiskFill, Disks};
+use super::usage::BrokerUsage;
 
 /// A message on a link is closed once it has so many bytes.
 pub(super) const FRAME_BYTES: usize = 256 << 10;
@@ -77,6 +78,11 @@ pub(super) enum Reply {
     Announced(u64, Announced),
     /// Answers [`Request::CountSessions`] with this ticket.
     Sessions(u64, SessionCount),
+    /// Replaces `Usage` if one of the brokers has been moved or restored.
+    UsageWithSteps {
+        changes: Vec<BrokerUsage>,
+        is_whole: bool,
+    },
 }
 
 /// This version has the expected filters, and these nodes send their messages already.

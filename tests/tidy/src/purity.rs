@@ -43,6 +43,7 @@ const PURE: &[&str] = &[
     "cluster/src/feeds/journal",
     "cluster/src/feeds/pressure",
     "cluster/src/feeds/readers",
+    "cluster/src/feeds/usage",
     "cluster/src/feeds/wire",
     "cluster/src/forward/inbox",
     "cluster/src/forward/outbox",

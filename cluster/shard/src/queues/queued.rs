@@ -147,7 +147,7 @@ pub struct Queued {
     messages: Vec<(Key, u64)>,
     /// For each publish that a queue has taken: its place in `bodies`, and in `messages`.
     publishes: Vec<(Range<usize>, Range<usize>)>,
-    /// Whether all nodes must learn a broker's usage at once: it has grown by much of its ceiling, or queues have moved away.
+    /// Whether they have taken so much of a broker's ceiling that all nodes must learn its usage at once.
     pub must_report_usage: bool,
 }
 

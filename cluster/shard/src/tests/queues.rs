@@ -42,14 +42,12 @@ struct Stored {
     messages: BTreeMap<Key, Message>,
     bodies: usize,
     has_finished: bool,
-    has_reported_usage: bool,
 }
 
 impl Observer for Stored {
     fn applied(&mut self, _: LogIndex, _: ShardView, _: Vec<Effect>) {}
 
     fn queued(&mut self, queued: &Queued, _: &ShardState) {
-        self.has_reported_usage |= queued.must_report_usage;
         for (body, messages) in queued.by_body() {
             let body = Bytes::copy_from_slice(body);
             self.bodies += 1;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use rookery_base::ids::{BrokerId, Epoch, QueueId};
+use rookery_base::ids::{BrokerId, Epoch, LogIndex, QueueId};
 use serde::{Deserialize, Serialize};
 
 use super::Transfer;
@@ -38,6 +38,11 @@ impl ShardState {
     /// The broker's gate.
     pub fn gate(&self, broker: BrokerId) -> Gate {
         self.transfers.get(&broker).map_or(Gate::Open, |transfer| transfer.gate)
+    }
+
+    /// The brokers whose gate is open after a move or a restore, each with the step that last opened it.
+    pub fn opened_gates(&self) -> impl Iterator<Item = (BrokerId, LogIndex)> {
+        self.transfers.iter().filter(|(_, it)| it.gate == Gate::Open).map(|(broker, it)| (*broker, it.gate_step))
     }
 
     /// Whether the gate of any broker is [`Gate::Closed`].

@@ -43,6 +43,7 @@ impl FeedsHost for QueueHost {
             each: QueueLimits { most, age: limits.queue_age_s, when_full: limits.queue_full },
             session_expiry: Some(limits.session_expiry_max_s),
             total: size(limits.all_queues()),
+            last_pause: view.last_pause(broker.id),
         }
     }
 

@@ -150,13 +150,12 @@ fn after_a_long_pause_a_client_has_time_to_return() {
 }
 
 #[test]
-fn the_source_reports_its_usage_as_soon_as_it_has_deleted_its_copy() {
-    let [mut source] = shards();
-    source.offline_subscriber("c");
-    source.publish(&[publish("t", "a")]);
-    assert!(!source.machine.observer().has_reported_usage);
-    source.transfer(SWITCHING, TransferAction::Evict(all_slots(), QueueId(0)));
-    assert!(source.machine.observer().has_reported_usage);
+fn a_target_names_the_step_of_the_switch_only_when_it_has_opened() {
+    let [mut target] = shards();
+    target.transfer(SWITCHING, TransferAction::Install);
+    assert_eq!(target.state().opened_gates().count(), 0);
+    target.transfer(SWITCHING, TransferAction::Resume);
+    assert_eq!(Vec::from_iter(target.state().opened_gates()), [(BROKER, LogIndex(SWITCHING))]);
 }
 
 #[test]
