@@ -1,4 +1,4 @@
-"""A cluster and its clients, for bench-queues, bench-fleet, bench-links, bench-move and bench-sinks."""
+"""A cluster and its clients, for bench-queues, bench-drain, bench-fleet, bench-links, bench-move and bench-sinks."""
 
 import asyncio
 import contextlib

@@ -1,8 +1,10 @@
 //! Collects the proposals of one group into entries, and brings each entry to the group's leader.
 //!
 //! A lone proposal leaves at once; while entries are in flight the others gather. Entries leave in the order
-//! of the proposals. An entry that was certainly not written is tried again until its callers give up, and later
-//! entries may overtake it meanwhile. A caller that depends on the order numbers its commands (R13).
+//! of the proposals. An entry that was certainly not written is tried again until its callers give up. Later entries
+//! wait for it briefly, but may overtake it. A caller that depends on the order numbers its commands (R13).
+
+mod order;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
@@ -16,9 +18,10 @@ use rookery_base::limits::{
 };
 use rookery_net::Purpose;
 use rookery_proto::raft::CallKind;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 
+use self::order::{Destination, Order};
 use crate::codec::COMMAND_OVERHEAD;
 use crate::net::link::{Answering, CallError};
 use crate::net::wire::{self, Answer};
@@ -32,7 +35,7 @@ const IN_FLIGHT: usize = 4;
 /// a round trip before they leave.
 const PACED: usize = 44;
 const PACE: Duration = Duration::from_millis(5);
-/// Pause before an entry that was not written is tried again.
+/// Pause before an entry that was not written is tried again. It also lets a transfer reach the successor first.
 const RETRY: Duration = Duration::from_millis(20);
 
 const QUEUED: u8 = 0;
@@ -110,7 +113,8 @@ impl Batcher {
     pub(crate) fn start(group: GroupId, replica: Option<Replica>, route: Arc<Route>, peers: Peers) -> Self {
         let ((queue, waiting), threads) = (mpsc::channel(PROPOSAL_QUEUE), peers.threads(group).clone());
         let progress = Arc::<Progress>::default();
-        threads.spawn(Arc::new(Way { group, replica, route, peers, progress: progress.clone() }).run(waiting));
+        let way = Way { group, replica, route, peers, progress: progress.clone(), order: Order::default() };
+        threads.spawn(Arc::new(way).run(waiting));
         Self { queue, progress }
     }
 
@@ -140,6 +144,7 @@ struct Way {
     route: Arc<Route>,
     peers: Peers,
     progress: Arc<Progress>,
+    order: Order,
 }
 
 /// An entry handed over.
@@ -156,7 +161,7 @@ impl Way {
         let paced = if self.group.keeps_leases() { 0 } else { PACED };
         let (prompt, paced) = (Arc::new(Semaphore::new(IN_FLIGHT)), Arc::new(Semaphore::new(paced)));
         let mut spare = None;
-        loop {
+        for number in 0..u64::MAX {
             let first = match spare.take() {
                 Some(first) => first,
                 None => match waiting.recv().await {
@@ -175,39 +180,71 @@ impl Way {
             };
             let Ok(permit) = permit else { return };
             let mut entry = collect(first, &mut waiting, &mut spare);
-            let handed = self.hand_over(&mut entry).await;
+            let handed = self.hand_over(number, &mut entry).await;
+            let way = self.clone();
             #[expect(clippy::disallowed_methods, reason = "holds a permit, and ends with the entry's answer")]
-            tokio::spawn(self.clone().finish(entry, handed, permit));
+            tokio::spawn(async move {
+                way.finish(number, entry, handed).await;
+                way.order.remove(number);
+                drop(permit);
+            });
         }
     }
 
-    /// Hands the entry to the leader, here or elsewhere. Leaves out what callers have given up.
-    async fn hand_over(&self, entry: &mut Vec<Proposal>) -> Handed {
+    fn destination(&self) -> Destination {
+        let Some(replica) = &self.replica else {
+            return self.route.next(None).map_or(Destination::Nowhere, Destination::There);
+        };
+        match replica.standing() {
+            Standing::Stopped(why) => Destination::Stopped(why),
+            Standing::Leads => Destination::Here,
+            Standing::Follows(_) if replica.is_taking_over() => Destination::Here,
+            // A node that has just joined holds an empty replica, which knows nobody: the members it joined through
+            // know the leader. Whoever is asked answers for itself, nothing is forwarded twice.
+            Standing::Follows(leader) => match self.route.next(leader) {
+                Some(node) if node == replica.me => {
+                    self.route.missed(node, leader.map(|(leader, _)| leader));
+                    Destination::Nowhere
+                }
+                next => next.map_or(Destination::Nowhere, Destination::There),
+            },
+        }
+    }
+
+    /// Hands the entry to the leader, here or elsewhere, behind those with lower numbers.
+    async fn hand_over(&self, number: u64, entry: &mut Vec<Proposal>) -> Handed {
+        // Leases do not depend on the order, and must not wait for a leader that is gone.
+        if self.group.keeps_leases() {
+            return self.send(entry, &self.destination()).await;
+        }
+        let to = self.order.turn(number, || self.destination()).await;
+        let handed = self.send(entry, &to).await;
+        self.order.set(number, to);
+        handed
+    }
+
+    /// Leaves out what callers have given up.
+    async fn send(&self, entry: &mut Vec<Proposal>, to: &Destination) -> Handed {
         entry.retain(|proposal| !proposal.reply.is_closed() && proposal.send());
         if entry.is_empty() {
             return Handed::Nowhere;
         }
         let commands: Vec<Bytes> = entry.iter().flat_map(|p| p.commands.iter().cloned()).collect();
-        let leader = match &self.replica {
-            Some(replica) => match replica.standing() {
-                Standing::Stopped(why) => return Handed::Stopped(ProposeError::Stopped(why)),
-                Standing::Leads => {
-                    return replica.write(commands).await.map_or_else(Handed::Stopped, Handed::Here);
-                }
-                // A node that has just joined holds an empty replica, which knows nobody: the members it joined through
-                // know the leader. Whoever is asked answers for itself, nothing is forwarded twice.
-                Standing::Follows(leader) => self.route.next(leader),
-            },
-            None => self.route.next(None),
+        let leader = match (to, &self.replica) {
+            (Destination::There(leader), _) => *leader,
+            (Destination::Here, Some(replica)) => {
+                return replica.write(commands).await.map_or_else(Handed::Stopped, Handed::Here);
+            }
+            (Destination::Stopped(why), _) => return Handed::Stopped(ProposeError::Stopped(why.clone())),
+            (Destination::Here | Destination::Nowhere, _) => return Handed::Nowhere,
         };
-        let Some(leader) = leader else { return Handed::Nowhere };
         let purpose = if self.group.keeps_leases() { Purpose::Control } else { Purpose::Shards };
         let link = self.peers.link(leader, purpose);
         Handed::There(leader, link.call(self.group, CallKind::Propose, wire::propose_to_bytes(&commands), false))
     }
 
     /// Waits for what became of the entry and answers its callers, or tries again.
-    async fn finish(self: Arc<Self>, mut entry: Vec<Proposal>, mut handed: Handed, _permit: OwnedSemaphorePermit) {
+    async fn finish(&self, number: u64, mut entry: Vec<Proposal>, mut handed: Handed) {
         while !entry.is_empty() {
             let answer = match handed {
                 Handed::Here(written) => written.answer().await,
@@ -226,8 +263,9 @@ impl Way {
                 Answer::Unknown => return refuse(entry, &ProposeError::Unknown),
                 Answer::NotLeader(_) => {
                     entry.iter().for_each(|p| p.phase.store(QUEUED, Ordering::Release));
+                    self.order.set(number, Destination::Nowhere);
                     sleep(RETRY).await;
-                    handed = self.hand_over(&mut entry).await;
+                    handed = self.hand_over(number, &mut entry).await;
                 }
             }
         }

@@ -216,6 +216,11 @@ impl Groups {
         self.0.votes(group)
     }
 
+    /// The shortest round trip to `peer` that was measured.
+    pub fn round_trip(&self, peer: NodeId) -> Option<std::time::Duration> {
+        self.0.peers.channels().distance(peer).map(|it| it.least)
+    }
+
     /// Whether a replica of `group` runs on this node.
     pub fn has_replica(&self, group: GroupId) -> bool {
         self.0.replica(group).is_some()

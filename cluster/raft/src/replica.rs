@@ -2,6 +2,7 @@
 
 mod members;
 mod recovery;
+mod succession;
 mod votes;
 
 use std::collections::BTreeMap;
@@ -25,6 +26,7 @@ use rookery_base::disk::SharedDisk;
 use rookery_base::ids::{GroupId, LogIndex, NodeId};
 use tokio::sync::{oneshot, watch};
 
+use self::succession::Succession;
 use crate::config::{GroupConfig, InitError, StartError};
 use crate::log_sizes::LogSizes;
 use crate::machine::{Machine, Signals};
@@ -42,7 +44,7 @@ const READ_ROUND: Duration = Duration::from_secs(2);
 /// Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Replica {
-    me: NodeId,
+    pub(crate) me: NodeId,
     group: GroupId,
     pub(crate) raft: Raft,
     files: Option<Arc<dyn SnapshotFiles>>,
@@ -50,12 +52,13 @@ pub(crate) struct Replica {
     signals: Arc<Signals>,
     node_heartbeats: Arc<NodeHeartbeats>,
     catch_ups: watch::Sender<()>,
+    succession: Arc<Succession>,
 }
 
 /// Where a replica stands.
 pub(crate) enum Standing {
     Leads,
-    /// The leader and its term, if the replica knows the leader.
+    /// The leader and its term, if the replica knows the leader. A leader that hands over names its successor.
     Follows(Option<(NodeId, u64)>),
     /// And why.
     Stopped(String),
@@ -116,7 +119,8 @@ impl Replica {
             let why = signals.stopped.lock().clone().unwrap_or_else(|| error.to_string());
             StartError::Replica { group, why }
         })?;
-        Ok(Self { me, group, raft, files: config.files, peers, signals, node_heartbeats, catch_ups })
+        let succession = Arc::default();
+        Ok(Self { me, group, raft, files: config.files, peers, signals, node_heartbeats, catch_ups, succession })
     }
 
     /// Asks for snapshots and purges the log when the state machine says so. Tells `node_heartbeats` when the role of
@@ -192,7 +196,9 @@ impl Replica {
             None if self.leads_by(&metrics) && self.node_heartbeats.holds(self.group) => Standing::Leads,
             None => {
                 let leader = metrics.current_leader.map(NodeId).filter(|leader| *leader != self.me);
-                Standing::Follows(leader.map(|leader| (leader, metrics.current_term)))
+                Standing::Follows(
+                    leader.map(|leader| (leader, metrics.current_term)).or_else(|| self.successor_by(&metrics)),
+                )
             }
         }
     }
@@ -253,7 +259,10 @@ impl Replica {
     pub(crate) async fn write(&self, commands: Vec<Bytes>) -> Result<Written, ProposeError> {
         self.node_heartbeats.used(self.group);
         let (responder, done) = ProgressResponder::complete_only();
-        match self.raft.client_write_ff(Batch(commands), Some(responder)).await {
+        let Some((batch, responder)) = self.succession.hold(Batch(commands), responder) else {
+            return Ok(Written(done));
+        };
+        match self.raft.client_write_ff(batch, Some(responder)).await {
             Ok(()) => Ok(Written(done)),
             Err(_) => Err(ProposeError::Stopped(self.stopped())),
         }

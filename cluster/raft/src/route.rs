@@ -55,6 +55,10 @@ impl Route {
     /// `peer` answered as the leader.
     pub(crate) fn found(&self, peer: NodeId) {
         let mut state = self.0.lock();
+        // A leader that has named its successor still answers what it had accepted before.
+        if state.missed.contains(&peer) && state.leader.is_some_and(|leader| leader != peer) {
+            return;
+        }
         state.leader = Some(peer);
         state.missed.clear();
     }
@@ -139,6 +143,7 @@ mod tests {
         let route = route(&[1, 2, 3]);
         route.missed(NodeId(1), Some(NodeId(3)));
         route.missed(NodeId(1), Some(NodeId(3)));
+        route.found(NodeId(1));
         assert_eq!(route.next(None), Some(NodeId(3)));
     }
 }

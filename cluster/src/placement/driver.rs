@@ -29,6 +29,8 @@ const TRANSFER_EVERY: Duration = Duration::from_secs(15);
 /// A leader that must leave its group tries this often to hand the group over. Then it removes itself, and the others
 /// elect a leader.
 const TRANSFER_TRIES: u32 = 3;
+/// Round trips are compared in steps of this size, so that the nodes of one region share the shards of a drained node.
+const DISTANCE_STEP: Duration = Duration::from_millis(10);
 
 /// The placement controller of this node. Dropping it stops it.
 pub struct Placement {
@@ -36,13 +38,20 @@ pub struct Placement {
 }
 
 impl Placement {
-    /// Starts the controller on the current tokio runtime.
-    pub fn start(node: NodeId, clock: SharedClock, consensus: SharedConsensus, metadata: Metadata) -> Self {
+    /// Starts the controller on the current tokio runtime. `round_trip` gives the distance to a peer, if it is known.
+    pub fn start(
+        node: NodeId,
+        clock: SharedClock,
+        consensus: SharedConsensus,
+        metadata: Metadata,
+        round_trip: impl Fn(NodeId) -> Option<Duration> + Send + Sync + 'static,
+    ) -> Self {
         let controller = Controller {
             node,
             clock,
             consensus,
             metadata,
+            round_trip: Box::new(round_trip),
             changing: BTreeMap::new(),
             pauses: BTreeMap::new(),
             transfers: BTreeMap::new(),
@@ -59,6 +68,7 @@ struct Controller {
     clock: SharedClock,
     consensus: SharedConsensus,
     metadata: Metadata,
+    round_trip: Box<dyn Fn(NodeId) -> Option<Duration> + Send + Sync>,
     changing: BTreeMap<GroupId, Changing>,
     pauses: BTreeMap<GroupId, Pause>,
     transfers: BTreeMap<GroupId, Transfers>,
@@ -234,11 +244,14 @@ impl Controller {
             if !status.leads || waits || self.changing.contains_key(&group) {
                 continue;
             }
+            let substitutes = self.substitutes(group, view, &status, candidates);
             let to = match leaves {
                 _ if is_drained && group == GroupId::METADATA => {
                     let successors = plan::metadata_successors(self.node, &status.voters, candidates);
                     successors.into_iter().cycle().nth(failures as usize)
                 }
+                _ if substitutes.contains(&self.node) => None,
+                _ if !substitutes.is_empty() => substitutes.into_iter().cycle().nth(failures as usize),
                 true => successor(group, view, &status, candidates),
                 false => leader(group, view, view.replicas(group), candidates),
             };
@@ -248,6 +261,20 @@ impl Controller {
             transfer.spawn(hand_over(self.consensus.clone(), group, to));
             return;
         }
+    }
+
+    /// The voters among [`plan::substitutes`], the nearest first: clients wait for three of the successor's round trips.
+    fn substitutes(&self, group: GroupId, view: &State, status: &GroupStatus, candidates: &[Candidate]) -> Vec<NodeId> {
+        // The nodes of a home are in one region.
+        if group.cell() != CellId::CLUSTER {
+            return Vec::new();
+        }
+        let mut nodes = plan::substitutes(group, view.replicas(group), candidates);
+        nodes.retain(|node| status.voters.contains(node));
+        nodes.sort_by_cached_key(|node| {
+            (self.round_trip)(*node).unwrap_or(Duration::MAX).as_millis() / DISTANCE_STEP.as_millis()
+        });
+        nodes
     }
 
     fn transferred(&mut self, (group, result): Change) {

@@ -145,15 +145,32 @@ pub fn members(
 /// The node that should lead a shard. The live replicas take turns by group number. Those that favour the shard come
 /// first, and drained ones last. The metadata group keeps its leader.
 pub fn leader(group: GroupId, planned: &[NodeId], candidates: &[Candidate]) -> Option<NodeId> {
+    in_turn(group, planned, candidates).into_iter().filter(|s| s.live).min_by_key(|s| s.drained).map(|s| s.node)
+}
+
+/// The nodes that may lead a shard while the node whose turn it is remains drained. Empty if that node is not drained.
+pub fn substitutes(group: GroupId, planned: &[NodeId], candidates: &[Candidate]) -> Vec<NodeId> {
+    let mut nodes = in_turn(group, planned, candidates);
+    if nodes.iter().find(|s| s.live || s.drained).is_none_or(|s| !s.drained) {
+        return Vec::new();
+    }
+    nodes.retain(|s| s.live && !s.drained);
+    let is_favoured = nodes.iter().any(|s| s.favours.contains(&group));
+    nodes.iter().filter(|s| s.favours.contains(&group) == is_favoured).map(|s| s.node).collect()
+}
+
+/// The replicas of a shard, in the order in which they should lead it.
+fn in_turn<'a>(group: GroupId, planned: &[NodeId], candidates: &'a [Candidate]) -> Vec<&'a Candidate> {
     if group == GroupId::METADATA || planned.is_empty() {
-        return None;
+        return Vec::new();
     }
     let mut nodes = planned.to_vec();
     nodes.sort_unstable();
     let first = group.0 as usize % nodes.len();
     nodes.rotate_left(first);
-    let live = nodes.iter().filter_map(|node| candidates.iter().find(|s| s.node == *node && s.live));
-    live.min_by_key(|s| (s.drained, !s.favours.contains(&group))).map(|s| s.node)
+    let mut known = Vec::from_iter(nodes.iter().filter_map(|node| candidates.iter().find(|s| s.node == *node)));
+    known.sort_by_key(|s| !s.favours.contains(&group));
+    known
 }
 
 /// The `voters` to which a drained `leader` can hand the metadata group. Those of its region come first, because

@@ -4,6 +4,7 @@ use tonic::Code;
 
 use super::scene::CLIENTS;
 use super::*;
+use crate::world::World;
 
 impl Scene {
     fn drains(&self, node: Node, rate: u32, until_restart: bool) -> Result<(), Code> {
@@ -15,6 +16,25 @@ impl Scene {
     fn must_be_refused(&self, client: &str, node: Node) {
         let conn = self.connect(client, node, Terms::CLEAN);
         self.must("refused", 1000, || self.phase(conn) == Phase::Refused(ReasonCode::USE_ANOTHER_SERVER));
+    }
+
+    /// Each client publishes every 20 ms for so long. Returns each one's longest wait for a PUBACK.
+    fn longest_waits(&self, publishers: &[Conn], millis: u64) -> Vec<Duration> {
+        let (end, mut waiting) = (self.now() + ms(millis), Vec::<(usize, Message, Duration)>::new());
+        let mut longest = vec![Duration::ZERO; publishers.len()];
+        while self.now() < end || !waiting.is_empty() {
+            assert!(self.now() < end + ms(10_000), "{} messages are not acknowledged", waiting.len());
+            for (place, conn) in publishers.iter().enumerate().filter(|_| self.now() < end) {
+                waiting.push((place, self.publish(*conn, "t", AtLeastOnce), Duration::ZERO));
+            }
+            self.run(20);
+            for (place, _, waited) in &mut waiting {
+                *waited += ms(20);
+                longest[*place] = longest[*place].max(*waited);
+            }
+            waiting.retain(|(_, message, _)| !self.accepted(&[*message]));
+        }
+        longest
     }
 
     fn restarts(&self, node: Node) {
@@ -85,4 +105,53 @@ fn a_drain_outlasts_a_restart_unless_it_was_made_for_one() {
         s.must("C leads its shard again", 20_000, || s.leader(SHARD) == Some(C));
         s.end();
     });
+}
+
+#[test]
+#[ignore = "long: a slow scenario"]
+fn publishers_in_three_regions_wait_at_most_half_a_second_for_a_drain() {
+    scene_of(
+        |shape| (shape.nodes, shape.workers, shape.distance) = (6, 1, ms(75)),
+        |s| {
+            // By then the shard has its planned leader.
+            s.run(16_000);
+            let drained = s.leader(SHARD).expect("a leader");
+            let mut voters = Vec::from_iter(s.status(drained, SHARD).voters.iter().map(|node| node.0 as Node));
+            voters.sort_by_key(|node| (*node <= drained, *node));
+            // The voter whose turn is next is in the distant region.
+            let (far, near) = (voters[0], voters[1]);
+            let region = |node: &Node| s.shape.region(*node);
+            let close = Vec::from_iter(s.members().into_iter().filter(|node| region(node) != region(&far)));
+            for from in &close {
+                for to in close.iter().filter(|to| region(to) != region(from)) {
+                    s.net.lock().link(*from, *to).distance = ms(40);
+                }
+            }
+            // The nodes measure the new distances.
+            s.run(30_000);
+            assert_eq!(s.leader(SHARD), Some(drained));
+
+            s.disconnect(s.subscribes(s.kept("ann", near), "t", AtLeastOnce));
+            let others = s.others(&[drained]);
+            let publishers = Vec::from_iter(CLIENTS.split(' ').skip(1).zip(&others).map(|(id, node)| s.up(id, *node)));
+            // Not measured: the nodes find the shard's leader.
+            s.longest_waits(&publishers, 20);
+            let before = s.longest_waits(&publishers, 200);
+            let world = World::clone(&s);
+            s.tasks.spawn(async move {
+                world.tasks.sleep(ms(300)).await;
+                world.drain(near, drained, 0, false).await.expect("the drain begins");
+            });
+            let during = s.longest_waits(&publishers, 2000);
+            let waits =
+                format!("the nodes {others:?} waited {before:?} before the drain of {drained}, then {during:?}");
+            assert_eq!(s.leader(SHARD), Some(near), "{waits}");
+            assert!(during.iter().all(|wait| *wait <= ms(500)), "{waits}");
+
+            s.done(async move |world| world.undrain(near, drained).await);
+            s.kept("ann", near);
+            s.run(5000);
+            s.end();
+        },
+    );
 }

@@ -176,12 +176,20 @@ async fn start(inner: &Inner, peer: NodeId, call: Call) -> Started {
     }
     // openraft would append it for some seconds more, and the caller could not know whether it will be committed.
     if !inner.node_heartbeats().holds(group) {
-        return Started::Done(Ok(wire::answer_to_bytes(&Answer::NotLeader(None))));
+        return Started::Done(Ok(proposal_reply(&replica, Answer::NotLeader(None))));
     }
-    match propose(&replica, group, &call.body).await {
-        Ok(written) => Started::Answering(async move { Ok(wire::answer_to_bytes(&written.answer().await)) }.boxed()),
+    let proposed = propose(&replica, group, &call.body).await;
+    match proposed {
+        Ok(written) => Started::Answering(async move { Ok(proposal_reply(&replica, written.answer().await)) }.boxed()),
         Err(refusal) => Started::Done(Err(refusal)),
     }
+}
+
+fn proposal_reply(replica: &Replica, answer: Answer) -> Bytes {
+    wire::answer_to_bytes(&match answer {
+        Answer::NotLeader(None) => Answer::NotLeader(replica.successor().map(|to| to.0)),
+        other => other,
+    })
 }
 
 async fn propose(replica: &Replica, group: GroupId, body: &Bytes) -> Result<Written, Refusal> {
@@ -210,6 +218,7 @@ async fn call_raft(replica: &Replica, peer: NodeId, kind: CallKind, body: &Bytes
         }
         CallKind::TransferLeader => {
             let rpc = wire::transfer_from_bytes(body).map_err(bad)?;
+            replica.prepare_for(&rpc);
             let reply = raft.handle_transfer_leader(rpc).await;
             reply.map(|reply| wire::transfer_reply_to_bytes(&reply)).map_err(stopped)
         }

@@ -98,6 +98,7 @@ impl Replica {
             }
             status.term
         };
+        *self.succession.handed_to.lock() = Some((to, term));
         self.node_heartbeats.hand_over(self.group, term);
         self.raft.trigger().transfer_leader(to.0).await.map_err(|_| ProposeError::Stopped(self.stopped()))?;
         self.let_followers_catch_up();

@@ -21,7 +21,7 @@ pub(super) const NOBODY: u64 = u64::MAX;
 
 type Answer<T> = Result<T, RaftError<Types>>;
 
-fn leader_of(vote: &Vote) -> Leader {
+pub(super) fn leader_of(vote: &Vote) -> Leader {
     Leader { node: NodeId(*vote.leader_id().node_id()), term: vote.leader_id().term() }
 }
 

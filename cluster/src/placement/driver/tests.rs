@@ -110,7 +110,7 @@ async fn join(metadata: &Metadata, node: u64) {
 #[tokio::test(start_paused = true)]
 async fn groups_grow_with_the_cluster_and_share_the_lead() {
     let (raft, metadata) = raft(None);
-    let _placement = Placement::start(NodeId(1), Arc::new(Still), raft.clone(), metadata.clone());
+    let _placement = Placement::start(NodeId(1), Arc::new(Still), raft.clone(), metadata.clone(), |_| None);
     join(&metadata, 1).await;
     metadata.watch().wait_for(|v| v.replicas(GroupId(16)) == [NodeId(1)]).await.unwrap();
     join(&metadata, 2).await;
@@ -130,7 +130,7 @@ async fn groups_grow_with_the_cluster_and_share_the_lead() {
 async fn a_new_node_gets_the_metadata_while_a_transfer_hangs() {
     let (count, mut transfers) = watch::channel(0);
     let (raft, metadata) = raft(Some(count));
-    let _placement = Placement::start(NodeId(1), Arc::new(Still), raft.clone(), metadata.clone());
+    let _placement = Placement::start(NodeId(1), Arc::new(Still), raft.clone(), metadata.clone(), |_| None);
     for node in 1..=3 {
         join(&metadata, node).await;
     }
@@ -152,7 +152,7 @@ async fn the_level_rises_once_every_node_supports_it() {
         metadata.propose(CommandBody::RegisterIncarnation { node: NodeId(2), incarnation, card })
     };
     register(IncarnationNumber(2), Level::FIRST).await.unwrap();
-    let _placement = Placement::start(NodeId(1), Arc::new(Still), raft.clone(), metadata.clone());
+    let _placement = Placement::start(NodeId(1), Arc::new(Still), raft.clone(), metadata.clone(), |_| None);
     // The controller has placed the groups, so it has seen all nodes. Then it checks them twice more.
     metadata.watch().wait_for(|v| !v.replicas(GroupId(16)).is_empty()).await.unwrap();
     tokio::time::sleep(2 * LOOK_EVERY).await;
@@ -175,7 +175,7 @@ async fn a_leader_that_is_to_go_hands_on_to_a_member() {
     let led = GroupStatus { leader: Some(NodeId(2)), leads: true, voters, ..GroupStatus::default() };
     raft.groups.send_modify(|groups| groups.extend(all.clone().map(|group| (group, led.clone()))));
     metadata.propose(CommandBody::LeaveNode { node: NodeId(2) }).await.unwrap();
-    let _placement = Placement::start(NodeId(2), Arc::new(Still), raft.clone(), metadata.clone());
+    let _placement = Placement::start(NodeId(2), Arc::new(Still), raft.clone(), metadata.clone(), |_| None);
     let mut groups = raft.groups.subscribe();
     let handed_on = |groups: &BTreeMap<GroupId, GroupStatus>| {
         all.clone().all(|group| groups.get(&group).is_some_and(|it| !it.leads))
@@ -206,7 +206,7 @@ async fn a_change_does_not_wait_for_a_node_that_the_plan_has_dropped() {
     let (count, mut waiting) = watch::channel(0);
     *raft.absent.lock() = Some((NodeId(4), count));
     plan_shards(&metadata, 4, [1, 2, 4]).await;
-    let _placement = Placement::start(NodeId(1), Arc::new(Still), raft.clone(), metadata.clone());
+    let _placement = Placement::start(NodeId(1), Arc::new(Still), raft.clone(), metadata.clone(), |_| None);
     waiting.wait_for(|count| *count == CHANGES_AT_ONCE).await.unwrap();
     plan_shards(&metadata, 5, [1, 2, 5]).await;
     let mut groups = raft.groups.subscribe();
@@ -218,7 +218,7 @@ async fn a_change_does_not_wait_for_a_node_that_the_plan_has_dropped() {
 async fn a_leader_whose_voters_all_change_hands_over_before_it_leaves() {
     let (raft, metadata) = shards_only();
     plan_shards(&metadata, 4, [2, 3, 4]).await;
-    let _placement = Placement::start(NodeId(1), Arc::new(Still), raft.clone(), metadata.clone());
+    let _placement = Placement::start(NodeId(1), Arc::new(Still), raft.clone(), metadata.clone(), |_| None);
     let mut groups = raft.groups.subscribe();
     groups.wait_for(|groups| groups.len() == 17 && groups.values().all(|it| !it.leads)).await.unwrap();
     assert!(groups.borrow().range(GroupId(1)..).all(|(_, it)| it.voters == [1, 2, 3, 4].map(NodeId)));

@@ -361,3 +361,16 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn any_replica_may_lead_in_place_of_a_drained_one() {
+    let (mut nodes, group) = (candidates(3), GroupId(1));
+    let of = |nodes: &[Candidate]| substitutes(group, &ids(&[1, 2, 3]), nodes);
+    assert_eq!(of(&nodes), ids(&[]));
+    nodes[1].drained = true;
+    assert_eq!(of(&nodes), ids(&[3, 1]));
+    nodes[1].live = false;
+    assert_eq!(of(&nodes), ids(&[3, 1]), "its stop moves nothing");
+    nodes[..2].iter_mut().for_each(|node| node.favours.push(group));
+    assert_eq!(of(&nodes), ids(&[1]), "the shard stays in the region that should lead it");
+}

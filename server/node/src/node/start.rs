@@ -300,7 +300,9 @@ impl Node {
         keep_keys(&mut tasks, &authority, &consensus);
         tasks.spawn(services.admission.clone().keep_fresh(consensus.clone()));
         tasks.spawn(expired_passwords::sweep(metadata.clone(), consensus.clone(), clock.clone()));
-        let placement = Placement::start(files.node, clock.clone(), consensus, metadata.clone());
+        let raft = groups.clone();
+        let placement =
+            Placement::start(files.node, clock.clone(), consensus, metadata.clone(), move |to| raft.round_trip(to));
         Ok(Self {
             host: host.clone(),
             config: config.clone(),

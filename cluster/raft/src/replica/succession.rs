@@ -1,0 +1,142 @@
+//! Proposals during a leadership transfer. The old leader names its successor, and the successor holds them until it can
+//! write. Otherwise they would go back and forth between the two.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use openraft::RaftMetrics;
+use openraft::async_runtime::WatchReceiver;
+use openraft::impls::ProgressResponder;
+use openraft::raft::ClientWriteResult;
+use parking_lot::Mutex;
+use rookery_base::ids::NodeId;
+use tokio::time::timeout;
+
+use super::Replica;
+use super::votes::leader_of;
+use crate::codec::COMMAND_OVERHEAD;
+use crate::types::{Batch, TransferRequest, Types};
+
+/// How long a successor holds entries. After that the Raft core gets them, and refuses them unless it leads.
+const MAX_HOLD: Duration = Duration::from_secs(1);
+/// How much it holds in one transfer. Further entries go to the Raft core at once.
+const MAX_HELD_BYTES: usize = 4 << 20;
+const MAX_HELD_ENTRIES: usize = 1024;
+
+type Responder = ProgressResponder<Types, ClientWriteResult<Types>>;
+
+#[derive(Default)]
+pub(super) struct Succession {
+    /// The node to which this replica last handed its group, and the term that it led.
+    pub(super) handed_to: Mutex<Option<(NodeId, u64)>>,
+    /// Present while this replica takes its group over.
+    held: Mutex<Option<Held>>,
+}
+
+#[derive(Default)]
+struct Held {
+    entries: VecDeque<(Batch, Responder)>,
+    bytes: usize,
+}
+
+impl Succession {
+    /// Begins to hold entries. False if it does so already.
+    fn begin(&self) -> bool {
+        let mut held = self.held.lock();
+        let is_new = held.is_none();
+        held.get_or_insert_with(Held::default);
+        is_new
+    }
+
+    /// Holds an entry, or gives it back.
+    pub(super) fn hold(&self, batch: Batch, responder: Responder) -> Option<(Batch, Responder)> {
+        match &mut *self.held.lock() {
+            Some(held) if held.bytes < MAX_HELD_BYTES && held.entries.len() < MAX_HELD_ENTRIES => {
+                held.bytes += batch.0.iter().map(|command| command.len() + COMMAND_OVERHEAD).sum::<usize>();
+                held.entries.push_back((batch, responder));
+                None
+            }
+            _ => Some((batch, responder)),
+        }
+    }
+
+    /// The oldest entry. New ones are held until this finds none, so that they do not overtake.
+    fn release(&self) -> Option<(Batch, Responder)> {
+        let mut held = self.held.lock();
+        let next = held.as_mut()?.entries.pop_front();
+        if next.is_none() {
+            *held = None;
+        }
+        next
+    }
+}
+
+impl Replica {
+    /// The node to which this replica is handing its group.
+    pub(crate) fn successor(&self) -> Option<NodeId> {
+        self.successor_by(&self.raft.metrics().borrow_watched()).map(|(to, _)| to)
+    }
+
+    pub(super) fn successor_by(&self, metrics: &RaftMetrics<Types>) -> Option<(NodeId, u64)> {
+        let (to, term) = (*self.succession.handed_to.lock())?;
+        let is_electing = metrics.current_term == term + 1 && metrics.current_leader.is_none();
+        (metrics.current_term == term || is_electing).then_some((to, term))
+    }
+
+    pub(crate) fn is_taking_over(&self) -> bool {
+        self.succession.held.lock().is_some()
+    }
+
+    /// If the transfer is to this replica, holds writes until its election has ended.
+    pub(crate) fn prepare_for(&self, transfer: &TransferRequest) {
+        if *transfer.to_node_id() == self.me.0 && self.succession.begin() {
+            let term = leader_of(transfer.from_leader()).term;
+            self.peers.threads(self.group).spawn(self.clone().release_after(term));
+        }
+    }
+
+    async fn release_after(self, term: u64) {
+        // openraft refuses writes until a majority has answered the new leader.
+        let has_ended = |now: &RaftMetrics<Types>| {
+            now.current_term > term
+                && now.current_leader.is_some_and(|leader| leader != self.me.0 || now.last_quorum_acked.is_some())
+        };
+        let mut metrics = self.raft.metrics();
+        let _ = timeout(MAX_HOLD, metrics.wait_until(has_ended)).await;
+        while let Some((batch, responder)) = self.succession.release() {
+            // If the replica has stopped, the dropped responder tells the caller.
+            let _ = self.raft.client_write_ff(batch, Some(responder)).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn holds(succession: &Succession, bytes: usize) -> bool {
+        succession.hold(Batch(vec![vec![0_u8; bytes].into()]), Responder::complete_only().0).is_none()
+    }
+
+    #[test]
+    fn entries_are_held_in_order_until_the_last_is_released() {
+        let succession = Succession::default();
+        let release = || succession.release().map(|(batch, _)| batch.0[0].len());
+        assert!(!holds(&succession, 1));
+        assert!(succession.begin() && holds(&succession, 2));
+        assert!(!succession.begin() && holds(&succession, 3));
+        assert_eq!([release(), release()], [Some(2), Some(3)]);
+        assert!(holds(&succession, 4), "the last one may not have reached the core yet");
+        assert_eq!([release(), release()], [Some(4), None]);
+        assert!(!holds(&succession, 5));
+    }
+
+    #[test]
+    fn held_entries_are_bounded() {
+        for (bytes, most) in [(1, MAX_HELD_ENTRIES), (MAX_HELD_BYTES / 2, 2)] {
+            let succession = Succession::default();
+            succession.begin();
+            assert_eq!((0..=most).filter(|_| holds(&succession, bytes)).count(), most);
+        }
+    }
+}
