@@ -229,7 +229,7 @@ impl RunOptions {
         let overloads = faults.iter().flat_map(|choice| &choice.faults).any(|fault| fault.is_overload());
         ensure!(
             overloads || self.scale == Scale::default(),
-            "--cores, --disk-mb, --memory-mib and --devices need a fault of the family overload"
+            "--cores, --disk-mb, --memory-mib, --devices and --tls need a fault of the family overload"
         );
         let asked: Vec<&str> = faults.iter().map(|choice| choice.word.as_str()).collect();
         let asked = asked.join(",");

@@ -43,6 +43,7 @@ pub struct PeerOptions {
 /// The outcome says only whether everything was measured: another broker does not promise P16.
 pub fn run(options: &PeerOptions) -> Result<Outcome> {
     let PeerOptions { script, loads, out, scale } = options;
+    anyhow::ensure!(!scale.tls, "--tls works only with Rookery");
     let script = script.canonicalize().with_context(|| format!("cannot find {}", script.display()))?;
     Ability::Throttle.probe().map_err(|why| anyhow!("cannot throttle a broker: {why}"))?;
     allow_connections(scale.connections())?;
@@ -88,7 +89,7 @@ async fn measure(script: &Path, load: Load, scale: Scale, logs: &Path, history: 
         load,
         scale,
         hold: HOLD,
-        target: &Target { nodes: vec![address], password: None },
+        target: &Target { nodes: vec![address], password: None, tls: None },
         cgroups: &[cgroup],
         record: &|measurement| history.record(Event::Measured { fault, measurement }),
         peak: &Notify::new(),

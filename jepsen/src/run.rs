@@ -72,6 +72,7 @@ pub fn run(plan: &Plan, target: Target, folder: &Path, history: &Recorder) {
                 disks: has_disks,
                 clocks,
                 memory_mib: plan.memory_limit_mib(),
+                tls: plan.scale.tls,
             };
             let cluster = Rc::new(Cluster::new(network, equipment, history));
             let outcome = block_on(unless_interrupted(on_own_cluster(plan, &cluster, history)));

@@ -25,6 +25,7 @@ pub const MAX_NODES: Node = 9;
 /// The machine on which backups are restored.
 pub const SPARE: Node = MAX_NODES + 1;
 pub const MQTT_PORT: u16 = 1883;
+pub const TLS_PORT: u16 = 8883;
 /// Where each node serves hubs.
 pub const WEBSOCKET_PORT: u16 = 8083;
 /// The time limit for each step of the manual. Only a broken cluster reaches it.
@@ -59,6 +60,8 @@ pub struct Equipment {
     pub clocks: bool,
     /// With a memory limit, each node runs in a cgroup, and has its default budgets.
     pub memory_mib: Option<u64>,
+    /// Whether the nodes also listen at [`TLS_PORT`].
+    pub tls: bool,
 }
 
 pub struct Cluster {

@@ -12,7 +12,7 @@ use anyhow::{Context, Result};
 use rookery_check::history::{Event, Node};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
-use super::{Cluster, MQTT_PORT, StepFailed, WEBSOCKET_PORT, until};
+use super::{Cluster, MQTT_PORT, StepFailed, TLS_PORT, WEBSOCKET_PORT, until};
 use crate::machine::cgroup::Cgroup;
 use crate::machine::clock::Clock;
 use crate::machine::disk::Disk;
@@ -81,6 +81,7 @@ impl Cluster {
         let region = links::region(node, self.equipment.regions);
         let (peers, mqtt, grpc, http, rest) = (at(7946), at(MQTT_PORT), at(7947), at(7948), at(7949));
         let servers = format!("{}/32", self.network.address(CLIENTS));
+        let mqtts = if self.equipment.tls { at(TLS_PORT) } else { "off".to_owned() };
         let mut settings = toml::toml! {
             [node]
             name = (name.clone())
@@ -93,7 +94,7 @@ impl Cluster {
             shards = (self.equipment.shards)
             [listeners]
             mqtt = mqtt
-            mqtts = "off"
+            mqtts = mqtts
             ws = (at(WEBSOCKET_PORT))
             wss = "off"
             [api]
@@ -114,6 +115,11 @@ impl Cluster {
 
     pub(super) fn machine(&self, node: Node) -> Rc<Machine> {
         self.machines.borrow()[&node].clone()
+    }
+
+    /// The certificate of the cluster's CA, as a member has it.
+    pub fn ca(&self, node: Node) -> Result<Vec<u8>> {
+        fs::read(self.machine(node).data.join("pki/ca.crt")).context("cannot read the certificate of the cluster's CA")
     }
 
     /// The cgroups of the members.

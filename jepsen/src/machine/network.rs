@@ -45,6 +45,8 @@ impl Network {
             let device = std::thread::scope(|scope| scope.spawn(equip).join());
             devices.insert(machine, device.ok().context("cannot set up a namespace")??);
         }
+        let [a, b, _] = network.subnet;
+        run(&mut tool(&format!("ip -netns {name}-{CLIENTS} route add local {a}.{b}.128.0/17 dev"), "lo"))?;
         switch::start(devices, &network.links)?;
         Ok(network)
     }
@@ -52,6 +54,12 @@ impl Network {
     pub fn address(&self, machine: Node) -> Ipv4Addr {
         let [a, b, c] = self.subnet;
         Ipv4Addr::new(a, b, c, machine as u8)
+    }
+
+    /// Further addresses of the clients' machine. The switch goes by their last byte.
+    pub fn fleet_addresses(&self) -> Vec<Ipv4Addr> {
+        let [a, b, _] = self.subnet;
+        (128..=255).map(|c| Ipv4Addr::new(a, b, c, CLIENTS as u8)).collect()
     }
 
     fn namespace(&self, machine: Node) -> Option<PathBuf> {
@@ -98,7 +106,7 @@ fn equip(address: Ipv4Addr) -> Result<OwnedFd> {
     let device = tun_rs::DeviceBuilder::new().name("eth0").build_sync().context("cannot create a TUN device")?;
     device.set_nonblocking(true)?;
     run(&mut tool("ip link set lo", "up"))?;
-    run(&mut tool("ip address add dev eth0", format!("{address}/24")))?;
+    run(&mut tool("ip address add dev eth0", format!("{address}/16")))?;
     run(&mut tool("ip link set eth0 mtu 9000 txqueuelen 10000", "up"))?;
     Ok(device.as_fd().try_clone_to_owned()?)
 }

@@ -20,7 +20,7 @@ use crate::recorder::now;
 pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(12);
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 
-trait Stream: AsyncRead + AsyncWrite {}
+pub trait Stream: AsyncRead + AsyncWrite {}
 impl<T: AsyncRead + AsyncWrite> Stream for T {}
 
 pub struct Link {

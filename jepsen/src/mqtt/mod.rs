@@ -7,4 +7,5 @@ mod session;
 pub mod wire;
 
 pub use client::{Client, Handling, Incoming, Options};
+pub use link::Stream;
 pub use session::{HOOK_MARK, parse_payload};

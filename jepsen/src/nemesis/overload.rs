@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use anyhow::Result;
 use rookery_check::history::overload::{Level, Measurement};
-use rookery_check::history::{Effect, Event};
+use rookery_check::history::{Effect, Event, Time};
 
 use super::{Hit, Nemesis};
-use crate::cluster::{MQTT_PORT, until};
+use crate::cluster::{MQTT_PORT, TLS_PORT, until};
 use crate::hosts::Host;
-use crate::overload::{Experiment, HOLD, Load, Target};
+use crate::overload::{Experiment, HOLD, Load, Target, Tls};
 use crate::workloads::{Env, Stage};
 
 const LEASES_LOST: &str = "rookery_lease_lapsed_total ";
@@ -19,10 +19,9 @@ impl Nemesis<'_> {
     pub(super) async fn overload(&self, kind: &str, load: Load) -> Result<()> {
         let hosts = &self.cluster.hosts;
         let mut tenant = Stage::new(Env { home: self.plan.home, ..Env::new(self.history, hosts, self.plan.seed) });
-        let password = tenant.default_broker("noisy").await?.shared_password().await?;
+        let target = self.load_target(&mut tenant, "noisy").await?;
+        let neighbour = self.load_target(&mut tenant, "neighbour").await?;
         let nodes = hosts.nodes();
-        let addresses = nodes.iter().map(|node| (self.cluster.network.address(*node), MQTT_PORT).into());
-        let target = Target { nodes: addresses.collect(), password: Some(password) };
         let before = self.leases_lost().await?;
 
         let fault = self.begin(kind, Hit { nodes, effect: Effect::Unreliable, detail: String::new() });
@@ -41,12 +40,27 @@ impl Nemesis<'_> {
             record: &record,
             peak: &self.peak,
         };
-        experiment.run().await?;
+        let (done, longest) = neighbour.probe_during(experiment.run()).await;
+        done?;
+        record(Measurement::QuietConnect(longest.as_micros() as Time));
         self.end(fault);
         // A node that has restarted counts from 0.
         let lost = self.leases_lost().await?.into_iter().zip(before).map(|(now, before)| now.saturating_sub(before));
         record(Measurement::LeasesLost(lost.sum()));
         tenant.clear_up().await
+    }
+
+    /// Creates a broker with the default limits.
+    async fn load_target(&self, tenant: &mut Stage, broker: &str) -> Result<Target> {
+        let password = Some(tenant.default_broker(broker).await?.shared_password().await?);
+        let (network, members) = (&self.cluster.network, self.cluster.hosts.nodes());
+        let at = |port| members.iter().map(|node| (network.address(*node), port).into()).collect();
+        if !self.plan.scale.tls {
+            return Ok(Target { nodes: at(MQTT_PORT), password, tls: None });
+        }
+        let name = format!("{broker}.{}.rookery.localhost", tenant.env.namespace);
+        let tls = Tls::new(&self.cluster.ca(members[0])?, name, network.fleet_addresses())?;
+        Ok(Target { nodes: at(TLS_PORT), password, tls: Some(tls) })
     }
 
     /// How often each member's lease has expired.

@@ -3,13 +3,17 @@
 use std::future::poll_fn;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
+use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use socket2::SockRef;
-use tokio::net::{TcpSocket, TcpStream};
+use tokio::io::AsyncReadExt;
+use tokio::net::TcpSocket;
 
+use super::Tls;
+use crate::mqtt::Stream;
 use crate::mqtt::wire::{self, Connect, Packet, Publish, Version};
 
 /// Longer than any connection of a load is idle, so that none needs pings.
@@ -21,6 +25,7 @@ pub struct Target {
     pub nodes: Vec<SocketAddr>,
     /// It admits every client ID. `None` for a broker that wants no login.
     pub password: Option<String>,
+    pub tls: Option<Tls>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -45,7 +50,11 @@ impl Target {
             options.set_recv_buffer_size(4096)?;
             options.set_tcp_mss(1400)?;
         }
-        let stream = socket.connect(self.nodes[place % self.nodes.len()]).await?;
+        let node = self.nodes[place % self.nodes.len()];
+        let stream: Pin<Box<dyn Stream>> = match &self.tls {
+            Some(tls) => Box::pin(Box::pin(tls.connect(socket, node)).await?),
+            None => Box::pin(socket.connect(node).await?),
+        };
         let connect = Connect {
             client,
             token: self.password.as_deref(),
@@ -61,7 +70,7 @@ impl Target {
 }
 
 pub struct Connection {
-    stream: TcpStream,
+    stream: Pin<Box<dyn Stream>>,
     input: BytesMut,
     output: BytesMut,
 }
@@ -107,20 +116,16 @@ impl Connection {
 
     /// Writes what it can, and reads some bytes.
     fn poll_exchange(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        while !self.output.is_empty() && self.stream.poll_write_ready(cx)?.is_ready() {
-            match self.stream.try_write(&self.output) {
-                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-                written => self.output.advance(written?),
-            }
+        while !self.output.is_empty()
+            && let Poll::Ready(written) = self.stream.as_mut().poll_write(cx, &self.output)?
+        {
+            self.output.advance(written);
         }
-        loop {
-            ready!(self.stream.poll_read_ready(cx))?;
-            self.input.reserve(READ_BYTES);
-            match self.stream.try_read_buf(&mut self.input) {
-                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-                Ok(0) => return Poll::Ready(Err(ErrorKind::UnexpectedEof.into())),
-                read => return Poll::Ready(read.map(drop)),
-            }
+        let _flushed_later = self.stream.as_mut().poll_flush(cx)?;
+        self.input.reserve(READ_BYTES);
+        match ready!(pin!(self.stream.read_buf(&mut self.input)).poll(cx))? {
+            0 => Poll::Ready(Err(ErrorKind::UnexpectedEof.into())),
+            _ => Poll::Ready(Ok(())),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 use std::io;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use bytes::Bytes;
@@ -22,6 +22,7 @@ const IMPATIENT: Duration = Duration::from_secs(5);
 const IN_TURNS: usize = 128;
 /// The most time that a patient fleet gets to return. An impatient one gets twice what the patient one took.
 const LONGEST_RETURN: Duration = Duration::from_secs(180);
+const PROBE_PAUSE: Duration = Duration::from_secs(1);
 /// Just below the default of `packet_bytes`.
 const LARGE_BYTES: usize = 1_000_000;
 
@@ -38,6 +39,26 @@ impl Target {
         };
         timeout(patience, both).await??;
         Ok(connection)
+    }
+
+    /// Connects a client now and then while `work` runs. Also returns the longest wait for a CONNACK, with retries.
+    pub async fn probe_during<T>(&self, work: impl Future<Output = T>) -> (T, Duration) {
+        let (longest, waiting_since) = (Cell::new(Duration::ZERO), Cell::new(None));
+        let end_wait =
+            || longest.set(longest.get().max(waiting_since.take().map_or(Duration::ZERO, |it: Instant| it.elapsed())));
+        let probes = async {
+            for place in 0..usize::MAX {
+                sleep(PROBE_PAUSE).await;
+                waiting_since.set(Some(now()));
+                while self.connect(place, &name(place), Profile::Clean).await.is_err() {
+                    back_off().await;
+                }
+                end_wait();
+            }
+        };
+        let done = with_clients(std::iter::once(probes), work).await;
+        end_wait();
+        (done, longest.get())
     }
 
     /// Comes online whenever it is this device's turn, and hangs up at once.

@@ -9,6 +9,7 @@ mod demand;
 mod devices;
 mod floods;
 mod scale;
+mod tls;
 
 use std::io;
 use std::rc::Rc;
@@ -28,6 +29,7 @@ pub use self::connection::Target;
 use self::demand::{Demand, Pace};
 use self::floods::Request;
 pub use self::scale::Scale;
+pub use self::tls::Tls;
 use crate::cluster::until;
 use crate::machine::cgroup::{Cgroup, Throttle};
 use crate::recorder::now;

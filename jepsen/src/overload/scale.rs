@@ -25,6 +25,9 @@ pub struct Scale {
     /// The size of the fleet for connects and storm. Subscribes has half as many [default: 8000]
     #[arg(long, value_parser = value_parser!(u32).range(1..=25_000))]
     devices: Option<u32>,
+    /// The clients of the load use TLS, and come from 128 addresses
+    #[arg(long)]
+    pub tls: bool,
 }
 
 fn cores(text: &str) -> Result<f64, &'static str> {
@@ -66,6 +69,7 @@ impl Scale {
             self.disk_mb.map(|megabytes| format!("--disk-mb={megabytes}")),
             self.memory_mib.map(|mib| format!("--memory-mib={mib}")),
             self.devices.map(|devices| format!("--devices={devices}")),
+            self.tls.then(|| "--tls".to_owned()),
         ];
         options.into_iter().flatten()
     }

@@ -52,7 +52,8 @@ const FAILOVER: &str = "--workload live,queue,qos2,retained,will,subscribe --fau
     --start formed --sessions 100 --rate 20 --hold 3 --time 90";
 
 /// Kills and partitions at the height of an overload.
-const MIXED_OVERLOAD: [&str; 4] = [
+const MIXED_OVERLOAD: [&str; 5] = [
+    "--faults overload-storm+partition-one --tls --nodes 3 --regions 1",
     "--faults overload-storm+kill-one --nodes 3 --regions 1",
     "--faults overload-bulk+kill-all --nodes 3 --regions 1",
     "--faults overload-retained+partition-one --nodes 3 --regions 1",

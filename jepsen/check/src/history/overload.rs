@@ -55,6 +55,8 @@ pub enum Measurement {
     Recovery { took: Time, gave_up: bool },
     /// How many of the load's acknowledged messages were looked for afterwards, and not found.
     Audit { acknowledged: usize, missing: usize },
+    /// The longest time that a new client of another broker needed to connect.
+    QuietConnect(Time),
     /// How often the lease of a node expired.
     LeasesLost(u64),
     /// The highest usage of any node. It is sampled at even intervals under a steady load.

@@ -17,6 +17,8 @@ const USEFUL_SHARE: f64 = 0.8;
 const RETURN_FACTOR: f64 = 1.5;
 /// The bound on the 99th percentile of the quiet tenant's PUBACK latency.
 const QUIET_LATENCY: Time = SECOND;
+/// A client of another broker must get in before an impatient one would give up.
+const QUIET_CONNECT: Time = 5 * SECOND;
 /// How soon after the load the latency must be as usual.
 const BACK_TO_USUAL: Time = 5 * SECOND;
 /// Usage is level if it grows by at most a tenth, plus so many MiB or files.
@@ -30,6 +32,7 @@ pub enum Bar {
     Return,
     QuietDisconnects,
     QuietLatency,
+    QuietConnects,
     Leases,
     Exits,
     Messages,
@@ -47,6 +50,7 @@ impl Bar {
             Self::Return => "slow-return",
             Self::QuietDisconnects => "quiet-disconnected",
             Self::QuietLatency => "quiet-slow",
+            Self::QuietConnects => "quiet-locked-out",
             Self::Leases => "lease",
             Self::Exits => "exit",
             Self::Messages => "missing",
@@ -64,6 +68,7 @@ impl Bar {
             Self::Return => "return at once (at most 1.5 times as long as patient clients)",
             Self::QuietDisconnects => "disconnects of the quiet tenant (0)",
             Self::QuietLatency => "99% of the quiet tenant's PUBACKs (within 1 s)",
+            Self::QuietConnects => "slowest connect to another broker (within 5 s)",
             Self::Leases => "leases lost (0)",
             Self::Exits => "nodes ended (0)",
             Self::Messages => "acknowledged messages lost (0)",
@@ -186,6 +191,9 @@ impl Trial {
             }
             Measurement::Audit { acknowledged, missing } => {
                 self.add(Bar::Messages, missing == 0, format!("{missing} of {acknowledged}"), position);
+            }
+            Measurement::QuietConnect(took) => {
+                self.add(Bar::QuietConnects, took <= QUIET_CONNECT, format!("{:.1} s", seconds(took)), position);
             }
             Measurement::Usage(usage) => self.usage.push(usage),
             Measurement::LeasesLost(count) => self.add(Bar::Leases, count == 0, count.to_string(), position),
