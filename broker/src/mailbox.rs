@@ -1,6 +1,6 @@
 //! A worker's mailbox: messages from other threads.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::future::poll_fn;
 use std::mem;
 use std::net::SocketAddr;
@@ -133,6 +133,8 @@ pub struct Mailbox {
     reader: AtomicWaker,
     /// The worker's state, while the worker sleeps.
     pub(crate) sleeper: Mutex<Option<Box<Turns>>>,
+    /// The worker updates it at each tick.
+    pub(crate) backlogged: Mutex<BTreeSet<BrokerId>>,
 }
 
 /// A sender that finds the queue empty must wake the worker, or take the worker's turn. Later senders rely on that.
@@ -192,6 +194,11 @@ impl Mailbox {
     /// Calls `work` with the worker's state. `false` if the worker is awake, or another thread has its state.
     pub(crate) fn with_sleeper(&self, work: impl FnOnce(&mut Turns) -> bool) -> bool {
         self.sleeper.try_lock().is_some_and(|mut sleeper| sleeper.as_deref_mut().is_some_and(work))
+    }
+
+    /// Whether so many CONNECTs of the broker wait at this worker that further handshakes should wait too (R21).
+    pub fn is_backlogged(&self, broker: BrokerId) -> bool {
+        self.backlogged.lock().contains(&broker)
     }
 
     /// Whether the mailbox is empty.

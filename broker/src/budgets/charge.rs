@@ -131,9 +131,17 @@ impl Charge {
     /// # Errors
     /// The connection is evicted.
     pub fn received(&self, bytes: usize) -> Result<(), NoMemory> {
+        self.resize(0, 2 * bytes)
+    }
+
+    /// A part of what the connection takes before a credential changes from `before` to `now` bytes.
+    ///
+    /// # Errors
+    /// The connection is evicted.
+    pub fn resize(&self, before: usize, now: usize) -> Result<(), NoMemory> {
         let State { held, budget } = &mut *self.0.state.lock();
         let Budget::Unauthenticated { number, greeting, eviction } = budget else { return Ok(()) };
-        *greeting += 2 * bytes;
+        *greeting = *greeting + now - before;
         self.0.budgets.book_unauthenticated(*number, *greeting + *held, eviction)
     }
 

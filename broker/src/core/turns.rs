@@ -1,6 +1,7 @@
 //! Resumes the clients that wait at a gate, while the gate has room (R21).
 
 use rookery_base::clock::Moment;
+use rookery_base::ids::BrokerId;
 
 use super::gates::{GateId, Turn, Waiting};
 use super::{Core, Effect};
@@ -34,6 +35,11 @@ impl Core {
                 Waiting::HeldMessages => self.publish_ready_of(now, broker, out),
             }
         }
+    }
+
+    /// The brokers with more waiting CONNECTs than are needed to keep the cluster busy.
+    pub fn backlogged_brokers(&self) -> impl Iterator<Item = BrokerId> {
+        self.gates.backlogged(GateId::Connects)
     }
 
     /// The most bytes that the driver should read from a socket at once.

@@ -81,6 +81,7 @@ impl Ticker {
         shared.step(Input::Tick);
         shared.flush();
         let (now, mut core) = (shared.now(), shared.core.borrow_mut());
+        *shared.own_mailbox().backlogged.lock() = core.backlogged_brokers().collect();
         if now.since(self.published) >= STATS_EVERY {
             self.published = now;
             *self.stats.lock() = (core.stats.clone(), core.connections());
@@ -98,6 +99,7 @@ impl Drop for Owner {
     fn drop(&mut self) {
         let turns = self.0.sleeper.lock().take();
         drop(turns);
+        self.0.backlogged.lock().clear();
     }
 }
 

@@ -83,6 +83,7 @@ const PURE: &[&str] = &[
     "server/delivery/src/push/encode",
     "server/delivery/src/push/lanes",
     "server/delivery/src/push/message",
+    "server/edge/src/listeners/hello_queue",
     "server/edge/src/local/placement",
     "server/hubs/src/fields",
     "server/hubs/src/properties",

@@ -115,6 +115,10 @@ impl Gate {
         self.waiters > 0
     }
 
+    pub fn backlogged(&self) -> impl Iterator<Item = BrokerId> {
+        self.shares.iter().filter(|(_, share)| share.is_backlogged()).map(|(broker, _)| *broker)
+    }
+
     pub fn is_unused(&self) -> bool {
         self.shares.is_empty()
     }

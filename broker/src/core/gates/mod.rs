@@ -256,6 +256,11 @@ impl Gates {
         self.all.range(..GateId::Subscribes).map(|(_, gate)| gate.waiters()).sum()
     }
 
+    /// The brokers with a long queue at the gate.
+    pub fn backlogged(&self, gate: GateId) -> impl Iterator<Item = BrokerId> {
+        self.all.get(&gate).into_iter().flat_map(Gate::backlogged)
+    }
+
     /// Whether no gate has been used for some seconds.
     pub fn is_unused(&self) -> bool {
         self.all.is_empty() && self.disconnects.is_empty()

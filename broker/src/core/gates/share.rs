@@ -15,6 +15,9 @@ const IMPATIENCE: Duration = Duration::from_secs(10);
 /// A broker is overloaded if its clients have had to wait for so long, without a break of [`BREAK`].
 const OVERLOADED_AFTER: Duration = Duration::from_secs(3);
 const BREAK: Duration = Duration::from_secs(1);
+/// A broker has a backlog if its waiters would fill its window so often. Fewer would hardly share commits.
+const BACKLOG_WINDOWS: usize = 2;
+const LEAST_BACKLOG: usize = 32;
 /// How long an unused share is kept. It saves allocations for brokers with little traffic.
 const KEPT: Duration = Duration::from_secs(5);
 
@@ -94,6 +97,10 @@ impl Share {
             return self.note_waiting(now);
         }
         self.waited.take_if(|(_, last)| now.since(*last) >= BREAK);
+    }
+
+    pub fn is_backlogged(&self) -> bool {
+        self.waiters() > LEAST_BACKLOG.max(BACKLOG_WINDOWS * self.window.size())
     }
 
     pub fn is_overloaded(&self, now: Moment) -> bool {

@@ -117,7 +117,7 @@ impl Admission {
     }
 
     /// The broker whose host name the client connected to.
-    pub(super) fn broker_named(&self, name: Option<&str>) -> Option<BrokerId> {
+    pub fn broker_named(&self, name: Option<&str>) -> Option<BrokerId> {
         let state = self.metadata.view();
         let NameOf::Broker(broker) = broker_of_name(&state, name?, &self.domain) else {
             return None;

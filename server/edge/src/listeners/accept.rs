@@ -1,4 +1,4 @@
-//! The accept loop of one listener, and the handshakes of its connections.
+//! The steps of a connection from its accept to its worker.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -6,10 +6,8 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
+use futures_util::FutureExt;
 use parking_lot::Mutex;
-use rookery_base::panics::catch_in;
 use rookery_broker::budgets::Budgets;
 use rookery_broker::core::{Applicant, Attempt, Transport};
 use rookery_broker::transport::Movable;
@@ -19,17 +17,14 @@ use tokio::io::unix::AsyncFd;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout, timeout_at};
 
-use super::budget::Budget;
-use super::handshake::{Arrived, Shaken, shake, shake_again};
+use super::handshake::{Arrived, Shaken, hello, shake, shake_again};
 use super::lost::Lost;
 use super::naming::Names;
 use super::proxy::read_header;
 use super::tls::ClientTls;
-use super::{Bounds, Failure, ListenerStats, MAX_HANDSHAKES, Refusal, Visit, Visits, Workers, bind, bytes_of, setting};
+use super::{Bounds, Failure, ListenerStats, Refusal, Visit, Visits, Workers, bind, bytes_of, setting};
 use crate::refusals;
 
-/// Pause after an accept error. File descriptors become free when connections end.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// Most connections that are accepted at once and posted together before other tasks run.
 const BATCH: usize = 16;
 
@@ -55,25 +50,35 @@ pub(super) struct Listener {
 }
 
 /// A connection between accept and its worker.
-struct Accepted {
-    socket: Movable,
-    from: SocketAddr,
+pub(super) struct Accepted {
+    pub socket: Movable,
+    pub from: SocketAddr,
     worker: usize,
     /// Counts the handshake for its source address. `None` until a proxy has told the client's address.
-    _handshake: Option<Counted>,
+    pub handshake: Option<Counted>,
+}
+
+/// A connection whose PROXY header and ClientHello are read, as far as its listener has them.
+pub(super) struct Greeted {
+    pub accepted: Accepted,
+    pub caller: Caller,
+    /// Empty without TLS.
+    pub hello: Vec<u8>,
+    /// How much of its deadline the client has used.
+    spent: Duration,
 }
 
 /// A reused HTTP connection, handed back to the listener because its next request needs a different handler.
-struct Returned {
+pub(super) struct Returned {
     visit: Visit,
     caller: Caller,
     worker: usize,
 }
 
 /// What is known of a connection's client. The handshakes add to it.
-struct Caller {
+pub(super) struct Caller {
     from: SocketAddr,
-    names: Names,
+    pub names: Names,
     /// See [`super::proxy::Proxied::certified`].
     certified: Option<Arc<str>>,
     /// Whether the connection was handed over before.
@@ -81,48 +86,9 @@ struct Caller {
 }
 
 impl Listener {
-    /// Accepts connections until it is aborted. This one task polls all handshakes of the listener, a limited number of
-    /// steps each time. So a flood of handshakes delays only itself, and other listeners get their turns (R18).
-    pub async fn run(self) {
-        let budget = Budget::default();
-        budget.per_turn(self.accept(&budget)).await;
-    }
-
-    async fn accept(&self, budget: &Budget) {
-        let (returns, mut returned) = mpsc::channel(MAX_HANDSHAKES);
-        let mut handshakes = FuturesUnordered::new();
-        let mut reroutings = FuturesUnordered::new();
-        let mut paused = false;
-        let pause = sleep(ACCEPT_PAUSE);
-        tokio::pin!(pause);
-        loop {
-            tokio::select! {
-                accepted = self.next(), if !paused && handshakes.len() < self.bounds.handshakes => {
-                    match accepted {
-                        Ok(all) => {
-                            let pending = self.assign(all);
-                            let receive = |accepted| catch_in(budget.meter(self.receive(accepted, &returns)));
-                            handshakes.extend(pending.into_iter().map(receive));
-                        }
-                        Err(error) => {
-                            paused = self.accept_failed(&error);
-                            pause.set(sleep(ACCEPT_PAUSE));
-                        }
-                    }
-                }
-                Some(returned) = returned.recv(), if reroutings.len() < self.bounds.handshakes => {
-                    reroutings.push(catch_in(budget.meter(self.reroute(returned, &returns))));
-                }
-                Some(_) = reroutings.next(), if !reroutings.is_empty() => {}
-                () = &mut pause, if paused => paused = false,
-                Some(_) = handshakes.next(), if !handshakes.is_empty() => {}
-            }
-        }
-    }
-
     /// Waits for connections and returns at least one. Their sockets are not registered with this runtime, because most
     /// go to a worker at once.
-    async fn next(&self) -> io::Result<Vec<(TcpStream, SocketAddr)>> {
+    pub async fn next(&self) -> io::Result<Vec<(TcpStream, SocketAddr)>> {
         loop {
             let mut readable = self.socket.readable().await?;
             let mut all = Vec::new();
@@ -142,7 +108,7 @@ impl Listener {
     }
 
     /// Assigns new connections to workers. Returns those that need a handshake first.
-    fn assign(&self, all: Vec<(TcpStream, SocketAddr)>) -> Vec<Accepted> {
+    pub fn assign(&self, all: Vec<(TcpStream, SocketAddr)>) -> Vec<Accepted> {
         self.stats.lock().accepted += all.len() as u64;
         let mut pending = Vec::new();
         let mut mail: BTreeMap<usize, Vec<Mail>> = BTreeMap::new();
@@ -182,50 +148,37 @@ impl Listener {
         let seat = self.seats.take().ok_or(Refusal::Connections)?;
         let worker = seat.worker();
         let charge = self.budgets.unauthenticated(bytes_of(self.transport));
-        let accepted = Accepted { worker, socket: Movable::parked(socket, seat, charge), from, _handshake: None };
+        let accepted = Accepted { worker, socket: Movable::parked(socket, seat, charge), from, handshake: None };
         if self.proxies.is_some() { Ok(accepted) } else { self.count_source(accepted) }
     }
 
     /// Counts the connection for its client's address.
     fn count_source(&self, accepted: Accepted) -> Result<Accepted, Lost> {
         let Accepted { mut socket, from, worker, .. } = accepted;
-        let source = Source::of(from.ip());
-        if !socket.settle(source) {
+        if !socket.settle(Source::of(from.ip())) {
             return Err(Refusal::Address.into());
         }
         // Plain MQTT has no handshake.
         let handshake = match self.transport {
             Transport::Tcp => None,
-            _ => Some(self.handshakes.count(source).ok_or(Refusal::Handshakes)?),
+            _ => Some(self.count_handshake(from)?),
         };
-        Ok(Accepted { socket, from, worker, _handshake: handshake })
+        Ok(Accepted { socket, from, worker, handshake })
     }
 
-    /// Performs the handshakes of a connection and posts it to its worker.
-    async fn receive(&self, accepted: Accepted, returns: &mpsc::Sender<Returned>) {
+    pub fn count_handshake(&self, from: SocketAddr) -> Result<Counted, Refusal> {
+        self.handshakes.count(Source::of(from.ip())).ok_or(Refusal::Handshakes)
+    }
+
+    /// Reads what tells the client's address and broker. `None` if the connection is lost.
+    pub async fn greet(&self, accepted: Accepted) -> Option<Greeted> {
         let mut caller = self.caller(accepted.from);
-        let deadline = sleep(self.bounds.deadline).deadline();
-        let shaken = timeout_at(deadline, self.perform_handshakes(accepted, &mut caller)).await;
-        match shaken.unwrap_or(Err(Failure::Timeout.into())) {
-            Ok((shaken, worker)) => {
-                self.hand_over(shaken, caller, worker, (deadline - self.bounds.deadline).elapsed(), returns)
-            }
-            Err(lost) => self.count(&lost, &caller),
-        }
+        let read = self.in_time(Duration::ZERO, self.read_greeting(accepted, &mut caller)).await;
+        let ((accepted, hello), spent) = read.inspect_err(|lost| self.count(lost, &caller)).ok()?;
+        Some(Greeted { accepted, caller, hello, spent })
     }
 
-    async fn reroute(&self, Returned { visit, mut caller, worker }: Returned, returns: &mpsc::Sender<Returned>) {
-        let charge = self.budgets.unauthenticated(bytes_of(self.transport));
-        let shaken =
-            timeout(self.bounds.deadline, shake_again(visit, charge, &self.http_paths, &mut caller.names)).await;
-        match shaken.unwrap_or(Err(Failure::Timeout.into())) {
-            Ok(shaken) => self.hand_over(shaken, caller, worker, Duration::ZERO, returns),
-            Err(lost) => self.count(&lost, &caller),
-        }
-    }
-
-    /// Returns the connection after its handshakes, and its worker.
-    async fn perform_handshakes(&self, mut accepted: Accepted, caller: &mut Caller) -> Result<(Shaken, usize), Lost> {
+    async fn read_greeting(&self, mut accepted: Accepted, caller: &mut Caller) -> Result<(Accepted, Vec<u8>), Lost> {
         accepted.socket.attach().map_err(|_| Failure::Gone)?;
         if self.proxies.is_some() {
             let proxied = read_header(&mut accepted.socket).await?;
@@ -234,8 +187,42 @@ impl Listener {
             caller.certified = proxied.certified;
             accepted = self.count_source(accepted)?;
         }
-        let Accepted { socket, worker, _handshake, .. } = accepted;
-        Ok((shake(self.transport, socket, self.tls.as_deref(), &self.http_paths, &mut caller.names).await?, worker))
+        let hello = hello(self.transport, &mut accepted.socket, &mut caller.names).await?;
+        Ok((accepted, hello))
+    }
+
+    /// Performs the handshakes of a connection and posts it to its worker.
+    pub async fn receive(&self, greeted: Greeted, returns: &mpsc::Sender<Returned>) {
+        let Greeted { accepted: Accepted { socket, worker, handshake, .. }, mut caller, hello, spent } = greeted;
+        let shaking = shake(self.transport, socket, hello, self.tls.as_deref(), &self.http_paths, &mut caller.names);
+        let shaken = self.in_time(spent, shaking).await;
+        drop(handshake);
+        match shaken {
+            Ok((shaken, spent)) => self.hand_over(shaken, caller, worker, spent, returns),
+            Err(lost) => self.count(&lost, &caller),
+        }
+    }
+
+    /// Runs `step` within the deadline, of which some time is `spent`. Also returns how much is spent afterwards.
+    fn in_time<T>(
+        &self,
+        spent: Duration,
+        step: impl Future<Output = Result<T, Lost>>,
+    ) -> impl Future<Output = Result<(T, Duration), Lost>> {
+        let left = self.bounds.deadline.saturating_sub(spent);
+        let deadline = sleep(left).deadline();
+        timeout_at(deadline, step)
+            .map(move |done| Ok((done.map_err(|_| Failure::Timeout)??, spent + (deadline - left).elapsed())))
+    }
+
+    pub async fn reroute(&self, Returned { visit, mut caller, worker }: Returned, returns: &mpsc::Sender<Returned>) {
+        let charge = self.budgets.unauthenticated(bytes_of(self.transport));
+        let shaken =
+            timeout(self.bounds.deadline, shake_again(visit, charge, &self.http_paths, &mut caller.names)).await;
+        match shaken.unwrap_or(Err(Failure::Timeout.into())) {
+            Ok(shaken) => self.hand_over(shaken, caller, worker, Duration::ZERO, returns),
+            Err(lost) => self.count(&lost, &caller),
+        }
     }
 
     fn hand_over(
@@ -286,7 +273,7 @@ impl Listener {
         })
     }
 
-    fn count(&self, lost: &Lost, Caller { from, names, .. }: &Caller) {
+    pub fn count(&self, lost: &Lost, Caller { from, names, .. }: &Caller) {
         match lost {
             Lost::Refused(refusal) => *self.stats.lock().refused.entry(*refusal).or_default() += 1,
             Lost::Failed(failure) => *self.stats.lock().handshake_failures.entry(*failure).or_default() += 1,
@@ -301,7 +288,7 @@ impl Listener {
     }
 
     /// Counts an accept error. Returns whether to pause.
-    fn accept_failed(&self, error: &io::Error) -> bool {
+    pub fn accept_failed(&self, error: &io::Error) -> bool {
         self.stats.lock().accept_errors += 1;
         // Only this connection failed; the next one may be waiting already.
         if matches!(error.kind(), io::ErrorKind::ConnectionAborted | io::ErrorKind::ConnectionReset) {

@@ -37,11 +37,22 @@ pub(super) enum Shaken {
     Http(Visit),
 }
 
+/// Reads the ClientHello, if `transport` has one. Adds its server name to `names`.
+pub(super) async fn hello(transport: Transport, socket: &mut Movable, names: &mut Names) -> Result<Vec<u8>, Lost> {
+    if !matches!(transport, Transport::Tls | Transport::Wss) {
+        return Ok(Vec::new());
+    }
+    let (name, read) = read_hello(socket).await.map_err(|error| fault(&error))?;
+    names.own = name;
+    Ok(read)
+}
+
 /// Performs the handshakes that `transport` requires. A request for one of `http_paths` becomes a [`Visit`]. Adds
 /// the client's host name to `names`.
 pub(super) async fn shake(
     transport: Transport,
     mut socket: Movable,
+    hello: Vec<u8>,
     tls: Option<&ClientTls>,
     http_paths: &[&str],
     names: &mut Names,
@@ -50,7 +61,7 @@ pub(super) async fn shake(
     match transport {
         Transport::Tcp | Transport::Http => Ok(Shaken::Mqtt(Arrived::tcp(socket))),
         Transport::Tls => {
-            let stream = secure(transport, socket, tls, names).await?;
+            let stream = secure(transport, socket, hello, tls, names).await?;
             let resumed = resumed(&stream);
             Ok(Shaken::Mqtt(Arrived { incoming: Incoming::Tls(Box::new(stream)), resumed }))
         }
@@ -59,7 +70,7 @@ pub(super) async fn shake(
             route(Stream::Plain(socket), request, charge, names).await
         }
         Transport::Wss => {
-            let mut stream = secure(transport, socket, tls, names).await?;
+            let mut stream = secure(transport, socket, hello, tls, names).await?;
             let request = request(&mut stream, names.own.clone(), http_paths).await?;
             route(Stream::Secure(Box::new(stream)), request, charge, names).await
         }
@@ -107,18 +118,17 @@ async fn route(stream: Stream, request: Request, charge: Charge, names: &mut Nam
 
 async fn secure(
     transport: Transport,
-    mut socket: Movable,
+    socket: Movable,
+    hello: Vec<u8>,
     tls: Option<&ClientTls>,
-    names: &mut Names,
+    names: &Names,
 ) -> Result<TlsStream<Movable>, Lost> {
     let tls = tls.ok_or(Failure::Tls)?;
-    let (name, read) = read_hello(&mut socket).await.map_err(|error| fault(&error))?;
-    names.own = name;
     let mut config = tls.config(transport, names.chosen().as_deref());
-    if let record_bytes @ Some(_) = wanted_size(&read) {
+    if let record_bytes @ Some(_) = wanted_size(&hello) {
         Arc::make_mut(&mut config).max_fragment_size = record_bytes;
     }
-    TlsStream::accept(socket, config, read).await.map_err(|error| fault(&error))
+    TlsStream::accept(socket, config, hello).await.map_err(|error| fault(&error))
 }
 
 fn resumed(stream: &TlsStream<Movable>) -> bool {

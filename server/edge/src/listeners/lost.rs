@@ -35,6 +35,7 @@ impl Lost {
                 (Kind::CONNECTIONS, "the address has reached limits.connections_per_address")
             }
             Self::Refused(Refusal::Handshakes) => (Kind::CONNECTIONS, "too many handshakes at once from this address"),
+            Self::Refused(Refusal::HandshakeQueue) => (Kind::UNAVAILABLE, "too many clients wait for a TLS handshake"),
             Self::Refused(Refusal::ProxySource) => (Kind::PROXY, "the address is not in listeners.proxy_from"),
             Self::Failed(Failure::Timeout) => (Kind::TOO_SLOW, "the handshakes timed out"),
             Self::Failed(Failure::Proxy) => (Kind::PROXY, "the connection does not begin with a valid PROXY header"),

@@ -7,6 +7,7 @@ mod accept;
 mod bind;
 pub mod budget;
 mod handshake;
+mod hello_queue;
 mod lost;
 mod naming;
 pub mod pem;
@@ -14,6 +15,7 @@ pub mod proxy;
 mod records;
 pub mod reload;
 mod reroute;
+mod schedule;
 mod stats;
 pub mod tls;
 pub mod upgrade;
@@ -30,6 +32,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rookery_base::ids::BrokerId;
 use rookery_base::limits::CONNECT_DEADLINE;
 use rookery_broker::budgets::{Budgets, HTTP_BYTES, SOCKET_BYTES, TLS_BYTES};
 use rookery_broker::core::Transport;
@@ -66,18 +69,21 @@ pub struct Bounds {
     pub handshakes: usize,
     /// Handshakes in progress from one source address, at all listeners.
     pub handshakes_per_address: usize,
+    /// Memory for the clients that wait for a TLS handshake at one listener.
+    pub waiting_bytes: usize,
     /// Longest time from accept to the end of all handshakes: PROXY protocol, TLS and WebSocket together.
     pub deadline: Duration,
 }
 
 impl Bounds {
     /// The limits in the settings, and the constants of this file. A listener's handshakes take at most half of the
-    /// memory for connections without a credential: in a storm, the next clients must wait and not evict them.
+    /// memory for connections without a credential, and its waiting clients a quarter: a storm must not evict them.
     pub fn of(limits: &LimitsConfig) -> Self {
         let handshakes = MAX_HANDSHAKES.min(limits.unauthenticated / 2 / TLS_BYTES);
         let handshakes_per_address = handshakes * MAX_HANDSHAKES_PER_ADDRESS / MAX_HANDSHAKES;
         let per_address = limits.connections_per_address;
-        Self { per_address, handshakes, handshakes_per_address, ..Self::new(limits.connections) }
+        let waiting_bytes = limits.unauthenticated / 4;
+        Self { per_address, handshakes, handshakes_per_address, waiting_bytes, ..Self::new(limits.connections) }
     }
 
     /// A limit of `connections`, which a single address may use up, and the constants of this file.
@@ -87,6 +93,7 @@ impl Bounds {
             per_address: connections,
             handshakes: MAX_HANDSHAKES,
             handshakes_per_address: MAX_HANDSHAKES_PER_ADDRESS,
+            waiting_bytes: usize::MAX,
             deadline: CONNECT_DEADLINE,
         }
     }
@@ -104,6 +111,16 @@ pub trait Workers: Send + Sync + 'static {
     fn is_custom_domain(&self, _name: &str) -> bool {
         false
     }
+    /// The broker with this host name.
+    fn broker_named(&self, _name: &str) -> Option<BrokerId> {
+        None
+    }
+    /// The cluster's broker, if it has just one.
+    fn only_broker(&self) -> Option<BrokerId> {
+        None
+    }
+    /// See [`Mailbox::is_backlogged`]. One worker is enough.
+    fn is_backlogged(&self, broker: BrokerId) -> bool;
 }
 
 impl Workers for Vec<Arc<Mailbox>> {
@@ -113,6 +130,10 @@ impl Workers for Vec<Arc<Mailbox>> {
 
     fn post(&self, worker: usize, mail: Vec<Mail>) {
         self[worker].post_all(mail);
+    }
+
+    fn is_backlogged(&self, broker: BrokerId) -> bool {
+        self.iter().any(|worker| worker.is_backlogged(broker))
     }
 }
 

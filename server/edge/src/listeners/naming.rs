@@ -17,7 +17,7 @@ pub(super) struct Names {
 }
 
 impl Names {
-    fn asked(&self) -> Option<&Arc<str>> {
+    pub fn asked(&self) -> Option<&Arc<str>> {
         self.proxied.as_ref().or(self.own.as_ref())
     }
 

@@ -11,6 +11,8 @@ pub enum Refusal {
     Address,
     /// Its source address has [`MAX_HANDSHAKES_PER_ADDRESS`](super::MAX_HANDSHAKES_PER_ADDRESS) handshakes in progress.
     Handshakes,
+    /// Too many clients wait for a TLS handshake, or this one has waited too long.
+    HandshakeQueue,
     /// The listener is only for proxies, and the source address is not in `listeners.proxy_from`.
     ProxySource,
 }
@@ -22,6 +24,7 @@ impl Refusal {
             Self::Connections => "connections",
             Self::Address => "connections_per_address",
             Self::Handshakes => "handshakes_per_address",
+            Self::HandshakeQueue => "handshake_queue",
             Self::ProxySource => "proxy_source",
         }
     }
@@ -75,6 +78,8 @@ impl Failure {
 pub struct ListenerStats {
     /// Sockets accepted.
     pub accepted: u64,
+    /// Clients that wait for a TLS handshake now.
+    pub waiting: u64,
     /// Sockets passed to workers.
     pub handed_over: u64,
     /// Sockets closed before any handshake, by reason.

@@ -264,6 +264,11 @@ fn listeners(counters: &Counters, page: &mut Page) {
     counter("rookery_listener_accept_errors_total", "Errors of the system when it accepted a socket.", |s| {
         s.accept_errors
     });
+    page.gauges(
+        "rookery_listener_waiting_handshakes",
+        "Clients that wait for their TLS handshake.",
+        all.iter().map(|(at, stats)| ([("listener", (*at).to_owned())], stats.waiting)),
+    );
     let labels = |at: &str, why: &str| [("listener", at.to_owned()), ("reason", why.to_owned())];
     page.counters(
         "rookery_listener_refused_total",

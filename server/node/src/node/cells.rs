@@ -128,6 +128,20 @@ impl listeners::Workers for Cells {
         self.cluster().metadata.view().broker_of_domain(name.trim_end_matches('.')).is_some()
     }
 
+    fn broker_named(&self, name: &str) -> Option<BrokerId> {
+        self.cluster().admission.broker_named(Some(name))
+    }
+
+    fn only_broker(&self) -> Option<BrokerId> {
+        let view = self.cluster().metadata.view();
+        let mut brokers = view.brokers().map(|broker| broker.id);
+        brokers.next().filter(|_| brokers.next().is_none())
+    }
+
+    fn is_backlogged(&self, broker: BrokerId) -> bool {
+        self.all().any(|cell| cell.mailboxes().iter().any(|worker| worker.is_backlogged(broker)))
+    }
+
     fn post(&self, worker: usize, mail: Vec<Mail>) {
         // Between two incarnations, the connections are closed.
         if let Some(services) = self.front() {

@@ -45,6 +45,8 @@ struct State {
     names: Vec<Option<Arc<str>>>,
     sources: Vec<SocketAddr>,
     released: u64,
+    /// While this is there, claims get no answer.
+    stalled: Option<Vec<ClaimRequest>>,
     /// The released claims whose workers have not been told.
     unconfirmed: Vec<(WorkerId, Nonce)>,
     /// How many batches the peer accepts, and the last byte of each batch that it accepted.
@@ -60,9 +62,36 @@ impl State {
     }
 }
 
+impl super::Workers for Fake {
+    fn count(&self) -> usize {
+        self.mailboxes.len()
+    }
+
+    fn post(&self, worker: usize, mail: Vec<Mail>) {
+        self.mailboxes.post(worker, mail);
+    }
+
+    fn broker_named(&self, name: &str) -> Option<BrokerId> {
+        (name == super::NAME).then_some(BROKER)
+    }
+
+    fn is_backlogged(&self, broker: BrokerId) -> bool {
+        self.mailboxes.is_backlogged(broker)
+    }
+}
+
 impl Fake {
     pub fn new(mailboxes: Vec<Arc<Mailbox>>, settings: Settings, budgets: Arc<Budgets>) -> Self {
         Self { mailboxes, settings: Arc::new(settings), budgets, state: Mutex::default() }
+    }
+
+    pub fn stall_claims(&self) {
+        self.state.lock().stalled = Some(Vec::new());
+    }
+
+    pub fn resume_claims(&self) {
+        let stalled = self.state.lock().stalled.take();
+        stalled.into_iter().flatten().for_each(|request| self.claim(request));
     }
 
     /// The server names that clients used since the last call.
@@ -231,6 +260,9 @@ impl Services for Fake {
 
     fn claim(&self, request: ClaimRequest) {
         let mut state = self.state.lock();
+        if let Some(stalled) = &mut state.stalled {
+            return stalled.push(request);
+        }
         let owner = (request.broker, request.client.clone());
         let Some(&(worker, nonce, epoch)) = state.held.get(&owner) else { return self.grant(&mut state, request) };
         state.waiting.insert(owner.clone(), request);

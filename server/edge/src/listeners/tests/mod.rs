@@ -10,6 +10,7 @@ mod proxied;
 mod records;
 mod reload;
 mod secure;
+mod storms;
 mod transports;
 mod turns;
 mod workers;
@@ -118,16 +119,9 @@ impl World {
         let fake = Arc::new(Fake::new(mailboxes.clone(), settings, budgets.clone()));
         let (resolver, ca_pem) = resolver();
         let tls = ClientTls::new(resolver.clone(), Arc::new(SystemClock), Box::new(|_| false)).unwrap();
-        let listeners = Listeners::start_with(
-            config,
-            bounds,
-            Some(tls.clone()),
-            Arc::new(mailboxes.clone()),
-            None,
-            &budgets,
-            &Handle::current(),
-        )
-        .unwrap();
+        let listeners =
+            Listeners::start_with(config, bounds, Some(tls.clone()), fake.clone(), None, &budgets, &Handle::current())
+                .unwrap();
         let start = |id| {
             let config = WorkerConfig {
                 id: WorkerId(id),
