@@ -29,7 +29,7 @@ const DISCONNECT_FLOOR: usize = 16;
 
 /// The target delay of CONNECTs and lost connections is so many times that of other work. Each takes several commits in
 /// its shard, and only a wide window lets them share those.
-pub const CONNECT_DELAYS: u32 = 3;
+pub const CONNECT_DELAYS: u32 = 2;
 
 /// Names a gate. Work with different bottlenecks has different gates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
