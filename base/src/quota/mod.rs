@@ -4,6 +4,7 @@
 
 mod fair;
 mod holdings;
+mod impatience;
 mod ledger;
 mod round_robin;
 mod window;
@@ -16,6 +17,7 @@ use tokio::sync::oneshot;
 
 pub use self::fair::FairQueue;
 pub use self::holdings::{Holdings, reserve};
+pub use self::impatience::Impatience;
 pub use self::ledger::{Exceeded, Holder, Ledger, Limits, Tier};
 pub use self::round_robin::RoundRobin;
 pub use self::window::{STALLED_AFTER, Ticket, Window};
@@ -27,9 +29,16 @@ pub struct Quota(Arc<Mutex<Inner>>);
 #[derive(Debug)]
 struct Inner {
     ledger: Ledger,
-    /// Those who wait, by holder and then by ticket. The callers bound their number.
-    waiting: BTreeMap<Holder, BTreeMap<u64, Waiter>>,
+    /// The callers bound the number of those who wait.
+    waiting: BTreeMap<Holder, Queue>,
     last_ticket: u64,
+    is_for_connects: bool,
+}
+
+#[derive(Debug, Default)]
+struct Queue {
+    by_ticket: BTreeMap<u64, Waiter>,
+    order: Impatience,
 }
 
 #[derive(Debug)]
@@ -50,7 +59,17 @@ pub struct Permit {
 impl Quota {
     /// Nobody holds anything yet. A holder that is alone gets half of each limit above its own tier.
     pub fn new(limits: Limits) -> Self {
-        Self(Arc::new(Mutex::new(Inner { ledger: Ledger::new(limits), waiting: BTreeMap::new(), last_ticket: 0 })))
+        Self::with(limits, false)
+    }
+
+    /// As [`Quota::new`], for connecting clients. One that stops waiting changes the order, see [`Impatience`].
+    pub fn for_connects(limits: Limits) -> Self {
+        Self::with(limits, true)
+    }
+
+    fn with(limits: Limits, is_for_connects: bool) -> Self {
+        let inner = Inner { ledger: Ledger::new(limits), waiting: BTreeMap::new(), last_ticket: 0, is_for_connects };
+        Self(Arc::new(Mutex::new(inner)))
     }
 
     /// A permit that holds nothing yet.
@@ -164,6 +183,11 @@ impl Drop for Queued<'_> {
         if inner.dequeue(&self.permit.holder, self.ticket).is_none() {
             inner.ledger.subtract(&self.permit.holder, self.amount);
         }
+        if inner.is_for_connects
+            && let Some(queue) = inner.waiting.get_mut(&self.permit.holder)
+        {
+            queue.order.note_given_up();
+        }
         inner.serve();
     }
 }
@@ -172,14 +196,15 @@ impl Inner {
     fn enqueue(&mut self, holder: Holder, amount: u64) -> (u64, oneshot::Receiver<()>) {
         let (granted, receiver) = oneshot::channel();
         self.last_ticket += 1;
-        self.waiting.entry(holder).or_default().insert(self.last_ticket, Waiter { amount, granted });
+        self.waiting.entry(holder).or_default().by_ticket.insert(self.last_ticket, Waiter { amount, granted });
         (self.last_ticket, receiver)
     }
 
     fn dequeue(&mut self, holder: &Holder, ticket: u64) -> Option<Waiter> {
         let queue = self.waiting.get_mut(holder)?;
-        let waiter = queue.remove(&ticket);
-        if queue.is_empty() {
+        let waiter = queue.by_ticket.remove(&ticket);
+        queue.order.note_served();
+        if queue.by_ticket.is_empty() {
             self.waiting.remove(holder);
         }
         waiter
@@ -195,7 +220,10 @@ impl Inner {
     }
 
     fn next_to_serve(&self) -> Option<(u64, u64, Holder)> {
-        let first = self.waiting.iter().filter_map(|(holder, queue)| Some((holder, queue.first_key_value()?)));
+        let first = self
+            .waiting
+            .iter()
+            .filter_map(|(holder, queue)| Some((holder, queue.order.first(queue.by_ticket.iter())?)));
         let fitting = first.filter(|(holder, (_, waiter))| self.ledger.check(holder, waiter.amount).is_ok());
         fitting.map(|(holder, (ticket, _))| (self.ledger.must_leave(holder), *ticket, *holder)).min()
     }

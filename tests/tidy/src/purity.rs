@@ -14,6 +14,7 @@ const PURE: &[&str] = &[
     "base/src/plain",
     "base/src/quota/fair",
     "base/src/quota/holdings",
+    "base/src/quota/impatience",
     "base/src/quota/ledger",
     "base/src/quota/round_robin",
     "base/src/quota/window",

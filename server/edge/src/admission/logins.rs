@@ -127,12 +127,10 @@ impl Admission {
 
     /// Asks the login server of `broker`, and remembers its answer. `None`: the client has hung up before its turn.
     async fn ask_server(&self, broker: BrokerId, waiting: &Waiting, request: &AuthRequest) -> Option<ServerAnswer> {
-        let Some(_turn) = waiting.turn().await else {
-            return Some(Err(Denied::NoAnswer("too many clients wait for the authentication server".to_owned())));
+        let Some(_turn) = waiting.turn(|| request.is_abandoned()).await else {
+            let too_many = Denied::NoAnswer("too many clients wait for the authentication server".to_owned());
+            return (!request.is_abandoned()).then_some(Err(too_many));
         };
-        if request.is_abandoned() {
-            return None;
-        }
         let state = self.metadata.view();
         let Some(login) = state.login(broker).cloned() else { return Some(Err(Denied::UnknownPassword)) };
         let certificate = subject(request);

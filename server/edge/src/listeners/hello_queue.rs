@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
 
 use rookery_base::ids::BrokerId;
+use rookery_base::quota::Impatience;
 
 /// Clients that name no broker count as one more.
 type Tenant = Option<BrokerId>;
@@ -25,16 +26,7 @@ struct Share<T> {
     /// In order of arrival, with their bytes.
     items: BTreeMap<u64, (T, usize)>,
     bytes: usize,
-    /// Once a client has given up, the oldest ones are about to.
-    is_newest_first: bool,
-}
-
-impl<T> Share<T> {
-    /// The numbers of the items that would be served first and last.
-    fn ends(&self) -> Option<(u64, u64)> {
-        let (oldest, newest) = (*self.items.keys().next()?, *self.items.keys().next_back()?);
-        Some(if self.is_newest_first { (newest, oldest) } else { (oldest, newest) })
-    }
+    order: Impatience,
 }
 
 impl<T> HelloQueue<T> {
@@ -48,7 +40,7 @@ impl<T> HelloQueue<T> {
 
     /// Adds an item. If the queue is then too large, the tenant with the most bytes loses the items that would be served last.
     pub fn push(&mut self, tenant: Tenant, item: T, bytes: usize) -> Place {
-        let new = || Share { items: BTreeMap::new(), bytes: 0, is_newest_first: false };
+        let new = || Share { items: BTreeMap::new(), bytes: 0, order: Impatience::default() };
         let share = self.shares.entry(tenant).or_insert_with(new);
         self.last_number += 1;
         share.items.insert(self.last_number, (item, bytes));
@@ -56,7 +48,7 @@ impl<T> HelloQueue<T> {
         self.bytes += bytes;
         while self.bytes > self.most_bytes
             && let Some((largest, share)) = self.shares.iter().max_by_key(|(_, share)| share.bytes)
-            && let Some((_, last)) = share.ends()
+            && let Some(&last) = share.order.first(share.items.keys().rev())
         {
             self.remove(Place(*largest, last));
         }
@@ -68,8 +60,9 @@ impl<T> HelloQueue<T> {
         let later = self.shares.range((Excluded(self.last_served), Unbounded));
         let mut in_turn = later.chain(self.shares.range(..=self.last_served));
         let (tenant, share) = in_turn.find(|(tenant, _)| !tenant.is_some_and(&must_wait))?;
-        let (first, _) = share.ends()?;
+        let first = *share.order.first(share.items.keys())?;
         self.last_served = *tenant;
+        self.shares.get_mut(&self.last_served)?.order.note_served();
         self.remove(Place(self.last_served, first))
     }
 
@@ -78,7 +71,7 @@ impl<T> HelloQueue<T> {
         if self.remove(place).is_some()
             && let Some(share) = self.shares.get_mut(&place.0)
         {
-            share.is_newest_first = true;
+            share.order.note_given_up();
         }
     }
 
