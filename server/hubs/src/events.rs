@@ -49,7 +49,7 @@ impl Sender {
     async fn send(self: Arc<Self>, event: Reserved) -> Answer {
         let Self { hubs, member, source, note } = &*self;
         let state = || note.as_ref().and_then(|_| fields::state(&member.profile.lock()));
-        let (before, answer) = (state(), hubs.tell(member.broker, source, &member.profile, event).await);
+        let (before, answer) = (state(), hubs.tell(member.broker, source, &member.profile, event, None).await);
         if let Some((note, edit)) = note.as_ref().zip(state().filter(|now| before.as_ref() != Some(now))) {
             note.edit(edit).await;
         }

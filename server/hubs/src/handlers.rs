@@ -20,6 +20,7 @@ use rookery_webpubsub::profile::Profile;
 use rookery_webpubsub::url;
 use tokio::time::{sleep, timeout};
 
+use super::presence::{Left, Presence};
 use super::records::Counter;
 use super::{Hubs, endpoint};
 
@@ -58,13 +59,15 @@ pub(super) enum Failure {
     NotAsked(String),
     #[error("the event handler {0}")]
     Silent(String),
+    #[error(transparent)]
+    Left(#[from] Left),
 }
 
 impl Failure {
     /// What a client is told. It need not know where the handler is.
     pub fn for_client(&self) -> String {
         match self {
-            Self::NoHandler | Self::Full => self.to_string(),
+            Self::NoHandler | Self::Full | Self::Left(_) => self.to_string(),
             Self::NoConsent(_) | Self::NotAsked(_) | Self::Silent(_) => "the event handler is not available".to_owned(),
         }
     }
@@ -75,11 +78,18 @@ pub(super) struct Handlers {
     hubs: Mutex<BTreeMap<BrokerId, Arc<OfHub>>>,
     slots: Quota,
     requests: Quota,
+    /// A `connect` takes a turn here first, so that few of them are ahead of other events in `requests`.
+    connects: Quota,
 }
 
 impl Default for Handlers {
     fn default() -> Self {
-        Self { hubs: Mutex::default(), slots: Quota::new(SLOTS), requests: Quota::new(REQUESTS) }
+        Self {
+            hubs: Mutex::default(),
+            slots: Quota::new(SLOTS),
+            requests: Quota::new(REQUESTS),
+            connects: Quota::for_connects(REQUESTS),
+        }
     }
 }
 
@@ -101,6 +111,11 @@ impl Handlers {
             let (holder, charge) = (state.holder(broker), budgets.of(Payer::Broker(broker)));
             all.entry(broker).or_insert(Arc::new(OfHub { holder, charge, consents: Mutex::default() })).clone()
         })
+    }
+
+    /// Waits until a `connect` may be sent.
+    async fn connect_turns(&self, hub: &OfHub) -> (Permit, Permit) {
+        (self.connects.take(hub.holder, 1).await, self.requests.take(hub.holder, 1).await)
     }
 
     /// Takes the slots and the memory for an event whose body has so many `bytes`, if the hub has both.
@@ -149,12 +164,14 @@ impl Hubs {
     }
 
     /// Sends an event, and waits for the answer. Counts it in `profile`, and stores the state of a good answer there.
+    /// A `connect` has the `presence` of its client.
     pub(super) async fn tell(
         &self,
         broker: BrokerId,
         source: &Source,
         profile: &Mutex<Profile>,
         Reserved(event, slots): Reserved,
+        presence: Option<&Presence>,
     ) -> Answer {
         let state = self.state();
         let hub = state.hub(broker).ok_or(Failure::NoHandler)?.clone();
@@ -179,6 +196,7 @@ impl Hubs {
                 &limits,
                 (&hub, template, origin),
                 replaced,
+                presence,
                 request(url, Method::POST, headers, event.body, ATTEMPT),
             )
             .await
@@ -186,6 +204,10 @@ impl Hubs {
         let late = |_| Err(Failure::Silent(format!("has not responded within {} s", IN_ALL.as_secs())));
         let began = self.parts.clock.now();
         let answer = timeout(IN_ALL, deliver).await.unwrap_or_else(late);
+        if matches!(answer, Err(Failure::Left(_))) {
+            // This is no failure of the handler.
+            return answer;
+        }
         let ended = (self.parts.clock.wall(), self.parts.clock.now().since(began));
         self.parts.activity.note(&self.state(), (broker, Callee::HubHandler), ended, error_of(&answer).as_deref());
         self.records.count(Counter::Events, outcome(&answer));
@@ -208,7 +230,7 @@ impl Hubs {
                 Event::disconnected(reason, source.physical.as_ref().map(|_| <_>::default()).as_ref()),
             ),
         );
-        self.spawn(async move { drop(hubs.tell(broker, &source, &Mutex::new(profile), event).await) });
+        self.spawn(async move { drop(hubs.tell(broker, &source, &Mutex::new(profile), event, None).await) });
     }
 
     /// The same for a client that is refused after the connect handler has allowed it.
@@ -225,6 +247,7 @@ impl Hubs {
         limits: &OfHub,
         to: (&Hub, &str, &str),
         replaced: Option<&str>,
+        presence: Option<&Presence>,
         mut request: Request,
     ) -> Answer {
         let mut pauses = RETRIES.into_iter();
@@ -237,7 +260,13 @@ impl Hubs {
             }
             let (is_temporary, answer) = match consent {
                 Ok(()) => {
-                    let answer = self.exchange(limits, request.clone()).await;
+                    let answer = match presence {
+                        Some(presence) => {
+                            let _turns = presence.unless_left(self.handlers.connect_turns(limits)).await?;
+                            self.send_request(limits, request.clone()).await
+                        }
+                        None => self.exchange(limits, request.clone()).await,
+                    };
                     (is_temporary(&answer), answer.map_err(|error| Failure::Silent(format!("failed: {error}"))))
                 }
                 Err(failure) => (matches!(failure, Failure::NotAsked(_)), Err(failure)),
@@ -251,6 +280,11 @@ impl Hubs {
 
     async fn exchange(&self, limits: &OfHub, request: Request) -> Result<Response, OutboundError> {
         let _turn = self.handlers.requests.take(limits.holder, 1).await;
+        self.send_request(limits, request).await
+    }
+
+    /// The caller has a turn.
+    async fn send_request(&self, limits: &OfHub, request: Request) -> Result<Response, OutboundError> {
         self.parts.web.send(Request { holder: Some(limits.holder), ..request }).await
     }
 
@@ -321,6 +355,6 @@ fn outcome(answer: &Answer) -> &'static str {
         Ok(_) => "status",
         Err(Failure::Full) => "full",
         Err(Failure::NoConsent(_) | Failure::NotAsked(_)) => "not_validated",
-        Err(Failure::Silent(_) | Failure::NoHandler) => "failed",
+        Err(Failure::Silent(_) | Failure::NoHandler | Failure::Left(_)) => "failed",
     }
 }

@@ -47,7 +47,7 @@ fn simple_dialect(query: &Query) -> Result<Dialect, &'static str> {
 
 /// Admits a new connection, which is then in its first groups. Returns its subprotocol.
 pub(super) async fn begin(hubs: &Arc<Hubs>, arrival: Arrival, upgrade: OnUpgrade) -> Result<Option<String>, Problem> {
-    // This goes on if the client hangs up: the handler that allows it must get `disconnected`.
+    // This outlives a client that hangs up: the handler that allows it must get `disconnected`.
     let admitted = hubs.parts.threads.spawn(admit(hubs.clone(), arrival, upgrade));
     admitted.await.unwrap_or_else(|_| Err(Problem::new(503, STOPPING)))
 }
@@ -83,7 +83,7 @@ async fn admit(hubs: Arc<Hubs>, arrival: Arrival, upgrade: OnUpgrade) -> Result<
     };
     let (pass, from) = (arrival.pass.clone(), (arrival.from, arrival.transport));
     let connection = Connection { hubs: hubs.clone(), pass, from, source, dialect };
-    let member = connection.begin(profile.clone()).await.map_err(|why| {
+    let member = connection.begin(profile.clone(), &arrival.presence).await.map_err(|why| {
         hubs.retract(hub.broker, &connection.source, &profile, &why.what);
         refuse("broker", problem(&why))
     })?;

@@ -123,7 +123,7 @@ impl Hubs {
         loop {
             let (profile, event) =
                 (Mutex::new(fields::profile_in(&note)), self.reserve(broker, fields::last_event_in(&note)));
-            if !matches!(self.tell(broker, &source, &profile, event).await, Err(Failure::Full)) {
+            if !matches!(self.tell(broker, &source, &profile, event, None).await, Err(Failure::Full)) {
                 return Some(());
             }
             sleep(PAUSES.fail(&mut failures)).await;

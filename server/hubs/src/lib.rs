@@ -10,7 +10,7 @@
 //! - `notes` stores the `fields` of a connection in its shard. `search` finds such stored sessions, and `stored` carries
 //!   out REST calls on them. `leftovers` finishes those that have ended.
 //! - `mqtt` and `json` admit clients and run their tasks. A pure `session` translates between a client's `socket` and its
-//!   worker, and `link` drives it.
+//!   worker, and `link` drives it. `presence` ends the admission of a client that has left.
 //! - `handlers` sends events to tenants' servers, and `events` orders those of one connection.
 
 mod address;
@@ -26,6 +26,7 @@ mod members;
 mod mqtt;
 mod notes;
 mod orders;
+mod presence;
 mod properties;
 mod records;
 mod rest;

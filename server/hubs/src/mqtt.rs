@@ -5,6 +5,7 @@ mod join;
 
 use std::future::poll_fn;
 use std::num::NonZeroU32;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,6 +34,7 @@ use super::Hubs;
 use super::json::is_connection_id;
 use super::link::{Link, Next};
 use super::members::{Command, Member};
+use super::presence::Present;
 use super::properties::{self, HubProperties};
 use super::records::Counter;
 use super::serve::{Arrival, Unwelcome, Welcome};
@@ -45,7 +47,12 @@ const SUBPROTOCOL: &str = "mqtt";
 const WORKER_ANSWERS: Duration = Duration::from_secs(8);
 
 /// Accepts the WebSocket of a client whose token is good. Returns the subprotocol.
-pub(super) fn begin(hubs: &Arc<Hubs>, arrival: Arrival, upgrade: OnUpgrade) -> Result<Option<String>, Problem> {
+pub(super) fn begin(
+    hubs: &Arc<Hubs>,
+    arrival: Arrival,
+    present: Present,
+    upgrade: OnUpgrade,
+) -> Result<Option<String>, Problem> {
     if !arrival.handshake.subprotocols.iter().any(|name| name == SUBPROTOCOL) {
         let why = "the WebSocket subprotocol is mqtt";
         arrival.refuse(hubs, "", "request", why);
@@ -53,7 +60,7 @@ pub(super) fn begin(hubs: &Arc<Hubs>, arrival: Arrival, upgrade: OnUpgrade) -> R
     }
     let task = hubs.clone();
     hubs.spawn(async move {
-        if let Some(parts) = Box::pin(greet(task, arrival, upgrade)).await {
+        if let Some(parts) = Box::pin(greet(task, arrival, present, upgrade)).await {
             run(parts).await;
         }
     });
@@ -61,7 +68,12 @@ pub(super) fn begin(hubs: &Arc<Hubs>, arrival: Arrival, upgrade: OnUpgrade) -> R
 }
 
 /// Reads the CONNECT. Returns the connection if it is admitted; otherwise closes it.
-async fn greet(hubs: Arc<Hubs>, arrival: Arrival, upgrade: OnUpgrade) -> Option<Box<(Link, MqttSession)>> {
+async fn greet(
+    hubs: Arc<Hubs>,
+    arrival: Arrival,
+    present: Present,
+    upgrade: OnUpgrade,
+) -> Option<Box<(Link, MqttSession)>> {
     let mut socket = Socket::new(websocket(upgrade.await.ok()?, true, &arrival.charge));
     let mut input = BytesMut::new();
     let read = timeout(CONNECT_DEADLINE, read_connect(&mut socket, &mut input)).await;
@@ -69,7 +81,19 @@ async fn greet(hubs: Arc<Hubs>, arrival: Arrival, upgrade: OnUpgrade) -> Option<
         Ok(connect) => {
             socket.start_mqtt_pings(connect.keep_alive, &arrival.handshake.headers);
             let (version, most) = (connect.version, packet_limit(&connect));
-            match admit(&hubs, &arrival, connect).await {
+            let admitted = {
+                let mut admitting = pin!(admit(&hubs, &arrival, connect));
+                tokio::select! {
+                    biased;
+                    // Packets behind the CONNECT are served even if their client does not wait.
+                    () = socket.left(), if input.is_empty() => {
+                        drop(present);
+                        admitting.await
+                    }
+                    admitted = &mut admitting => admitted,
+                }
+            };
+            match admitted {
                 Ok(admission) => return Some(start(admission, socket, input).await),
                 Err(Some(connack)) => (version, most, connack),
                 Err(None) => {

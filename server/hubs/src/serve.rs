@@ -31,6 +31,7 @@ use tokio_tungstenite::tungstenite::handshake::server::create_response_with_body
 
 use super::admit::Pass;
 use super::handlers::Failure;
+use super::presence::Presence;
 use super::records::{HANDLER_ANSWERED, Who};
 use super::{Hubs, json, mqtt};
 
@@ -77,6 +78,7 @@ pub(super) struct Arrival {
     pub transport: Transport,
     pub pass: Pass,
     pub handshake: Handshake,
+    pub presence: Presence,
     pub charge: Charge,
 }
 
@@ -229,8 +231,14 @@ impl Hubs {
                 subprotocols,
                 certificates,
             };
-            let arrival = Arrival { from, transport, pass, handshake, charge };
-            if is_mqtt { mqtt::begin(self, arrival, upgrade)? } else { json::begin(self, arrival, upgrade).await? }
+            // If a JSON client hangs up, the HTTP server drops this future, and `present` with it.
+            let (present, presence) = Presence::new();
+            let arrival = Arrival { from, transport, pass, handshake, presence, charge };
+            if is_mqtt {
+                mqtt::begin(self, arrival, present, upgrade)?
+            } else {
+                json::begin(self, arrival, upgrade).await?
+            }
         };
         if let Some(chosen) = subprotocol.and_then(|name| HeaderValue::try_from(name).ok()) {
             accepted.headers_mut().insert(header::SEC_WEBSOCKET_PROTOCOL, chosen);
@@ -270,13 +278,17 @@ impl Arrival {
         let profile =
             Mutex::new(Profile { user: token.user.clone().filter(|user| !user.is_empty()), ..Profile::default() });
         let event = hubs.reserve(self.pass.hub.broker, Event::connect(&self.handshake, mqtt));
-        let answer = hubs.tell(self.pass.hub.broker, source, &profile, event).await;
+        let answer = hubs.tell(self.pass.hub.broker, source, &profile, event, Some(&self.presence)).await;
         let refuse = |status, told: &str, noted: &str, verdict| {
             self.refuse(hubs, &source.connection, "handler", noted);
             Unwelcome { problem: Problem::new(status, told), verdict }
         };
         let verdict = match answer {
             Err(Failure::NoHandler) => Verdict::default(),
+            Err(Failure::Left(left)) => {
+                self.refuse(hubs, &source.connection, "request", &left.to_string());
+                return Err(Unwelcome { problem: Problem::new(503, left.to_string()), verdict: Verdict::default() });
+            }
             Err(why) => return Err(refuse(500, &why.for_client(), &why.to_string(), Verdict::default())),
             Ok(answer) if answer.is_success() => Verdict::read(&answer.body)
                 .map_err(|why| refuse(500, "the event handler has failed", &why, Verdict::default()))?,

@@ -4,7 +4,7 @@
 mod tests;
 
 use std::collections::VecDeque;
-use std::future::poll_fn;
+use std::future::{pending, poll_fn};
 use std::io::{self, ErrorKind};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -56,6 +56,8 @@ pub(super) struct Socket {
     stream: Option<WebSocket>,
     queue: VecDeque<Message>,
     queued: usize,
+    /// What [`Socket::left`] has read.
+    peeked: Option<Box<Result<Message, Broken>>>,
     /// MQTT packets for the next frame.
     pub packets: BytesMut,
     /// See [`Socket::hold_input`].
@@ -169,8 +171,21 @@ impl Socket {
         }
     }
 
+    /// Resolves if the client leaves without another message. Reads at most one, which [`Socket::poll_frame`] returns.
+    pub async fn left(&mut self) {
+        let next = poll_fn(|cx| self.poll_frame(cx)).await;
+        let has_sent_more = matches!(next, Ok(_) | Err(Broken::Offence(..)));
+        self.peeked = Some(Box::new(next));
+        if has_sent_more {
+            pending::<()>().await;
+        }
+    }
+
     /// The next frame with text or bytes. It shares the read buffer, so the caller must copy what it keeps.
     pub fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Result<Message, Broken>> {
+        if let Some(peeked) = self.peeked.take() {
+            return Poll::Ready(*peeked);
+        }
         let Some(stream) = &mut self.stream else { return Poll::Pending };
         Poll::Ready(Err(match ready!(stream.poll_next(cx)) {
             Some(Ok(frame @ (Message::Text(_) | Message::Binary(_)))) => return Poll::Ready(Ok(frame)),

@@ -1,9 +1,11 @@
 // Event handlers, as the requests are on the wire, and with faults.
 const assert = require("node:assert/strict");
 const { X509Certificate, createHmac } = require("node:crypto");
+const { once } = require("node:events");
 const { readFileSync } = require("node:fs");
 const { test } = require("node:test");
 const express = require("express");
+const WebSocket = require("ws");
 const { Inbox, RELIABLE, connect, dev, hub, listen, node, rookery, socket } = require("./support.js");
 
 /** A hub whose handler puts each event into an inbox. The test answers user events. */
@@ -147,4 +149,53 @@ test("no message of a client or of the REST API gets around the on-publish hook"
   await service.group("g").sendToAll("b", { ...text, excludedConnections: ["other"] });
   await service.sendToConnection(ws.id, "c", text);
   for (const data of "ABC") assert.equal((await ws.frames.next()).data, data);
+});
+
+/** A hub whose handler puts each system event into an inbox. The test answers `connect`. */
+async function gated(t, name) {
+  const [made, events] = [await hub(t, name), new Inbox()];
+  const app = express()
+    .options("/:event", (_, response) => response.set("WebHook-Allowed-Origin", "*").end())
+    .post("/:event", ({ params, headers }, response) => {
+      events.put({ name: params.event, user: headers["ce-userid"], response });
+      if (params.event !== "connect") response.end();
+    });
+  await rookery("hub", "handler", "set", name, "--url", `${await listen(t, app)}/{event}`, "--system-events", "connect,connected,disconnected");
+  /** Sends a CONNECT with Clean Session. Resolves with a function that leaves, and waits for the node's next frame. */
+  const begin = async (userId) => {
+    const ws = await socket(t, await made.url(1, { clientProtocol: "mqtt", userId }), "mqtt");
+    ws.send(Buffer.from("100c00044d5154540402003c0000", "hex"));
+    return () => {
+      ws.close();
+      return once(ws._socket, "data");
+    };
+  };
+  return { ...made, events, begin };
+}
+
+test("the connect handler is not asked about clients that left while they waited", async (t) => {
+  const [made, held] = [await gated(t, "impatient"), []];
+  // These take all of the hub's turns at the node.
+  await Promise.all(Array.from({ length: 64 }, () => made.begin("first")));
+  while (held.length < 64) held.push(await made.events.next());
+  const browser = new WebSocket(await made.url(1, { userId: "gone" })).on("error", () => {});
+  const leave = await made.begin("gone");
+  browser.terminate();
+  await leave();
+  await made.begin("last");
+  held.pop().response.status(401).end();
+  const last = await made.events.next();
+  assert.equal(last.user, "last");
+  last.response.json({});
+  assert.equal((await made.events.next()).name, "connected");
+  for (const { response } of held) response.status(401).end();
+});
+
+test("a client that leaves while its handler decides is disconnected without being connected", async (t) => {
+  const made = await gated(t, "undecided");
+  const leave = await made.begin("gone");
+  const asked = await made.events.next();
+  await leave();
+  asked.response.json({});
+  assert.equal((await made.events.next()).name, "disconnected");
 });

@@ -21,6 +21,7 @@ use crate::events::Events;
 use crate::link::{Link, Next};
 use crate::members::{Command, Member, Membership, Reply, SessionState, Successor};
 use crate::notes::{Claim, OwnNote};
+use crate::presence::Presence;
 use crate::records::Counter;
 use crate::session::json::{Dialect, Exit};
 use crate::session::{Input, JsonSession};
@@ -56,8 +57,8 @@ pub(super) struct Recovered {
 
 impl Connection {
     /// Starts the task of a new connection.
-    pub async fn begin(&self, profile: Profile) -> Result<Arc<Member>, Refused> {
-        let opened = self.open(true).await?;
+    pub async fn begin(&self, profile: Profile, presence: &Presence) -> Result<Arc<Member>, Refused> {
+        let opened = presence.unless_left(self.open(true)).await??;
         let member = self.add(&opened, profile);
         let note = OwnNote::of(&member, matches!(self.dialect, Dialect::Reliable(_)));
         if let Some(note) = &note {

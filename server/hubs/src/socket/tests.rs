@@ -91,3 +91,18 @@ async fn packets_count_while_they_wait_for_the_worker() {
     assert_eq!(budgets.stats().clients, 0);
     assert_eq!(socket.hold_backlog(1 << 20), Err(Broken::Offence(code::TRY_AGAIN, NO_MEMORY)));
 }
+
+#[tokio::test]
+async fn a_client_that_closes_has_left_unless_it_has_sent_more() {
+    let (mut socket, far) = pair(true).await;
+    assert_eq!(socket.left().now_or_never(), None);
+    drop(far);
+    assert_eq!(socket.left().now_or_never(), Some(()));
+    assert_eq!(next(&mut socket).await, Err(Broken::Lost));
+
+    let (mut socket, mut far) = pair(true).await;
+    far.write_all(b"\x82\x81\0\0\0\0a\x88\x80\0\0\0\0").await.unwrap();
+    assert_eq!(socket.left().now_or_never(), None);
+    assert_eq!(next(&mut socket).await, Ok(Message::binary(&b"a"[..])));
+    assert_eq!(next(&mut socket).await, Err(Broken::Left));
+}
