@@ -116,11 +116,11 @@ fn publishers_in_three_regions_wait_at_most_half_a_second_for_a_drain() {
             // By then the shard has its planned leader.
             s.run(16_000);
             let drained = s.leader(SHARD).expect("a leader");
-            let mut voters = Vec::from_iter(s.status(drained, SHARD).voters.iter().map(|node| node.0 as Node));
-            voters.sort_by_key(|node| (*node <= drained, *node));
-            // The voter whose turn is next is in the distant region.
-            let (far, near) = (voters[0], voters[1]);
             let region = |node: &Node| s.shape.region(*node);
+            let voters = s.status(drained, SHARD).voters.into_iter().map(|node| node.0 as Node);
+            let near = voters.filter(|node| *node != drained).find(|node| region(node) == region(&drained));
+            // The voter whose turn is next is in the distant region.
+            let (far, near) = (drained + 1, near.expect("five voters in three regions"));
             let close = Vec::from_iter(s.members().into_iter().filter(|node| region(node) != region(&far)));
             for from in &close {
                 for to in close.iter().filter(|to| region(to) != region(from)) {
@@ -134,6 +134,10 @@ fn publishers_in_three_regions_wait_at_most_half_a_second_for_a_drain() {
             s.disconnect(s.subscribes(s.kept("ann", near), "t", AtLeastOnce));
             let others = s.others(&[drained]);
             let publishers = Vec::from_iter(CLIENTS.split(' ').skip(1).zip(&others).map(|(id, node)| s.up(id, *node)));
+            // As with several shards, each node has proposed to both leaders before.
+            s.lead(SHARD, near);
+            s.longest_waits(&publishers, 1000);
+            s.must("the shard returns", 20_000, || s.leader(SHARD) == Some(drained));
             // Not measured: the nodes find the shard's leader.
             s.longest_waits(&publishers, 20);
             let before = s.longest_waits(&publishers, 200);

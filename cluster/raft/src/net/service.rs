@@ -227,6 +227,10 @@ async fn call_raft(replica: &Replica, peer: NodeId, kind: CallKind, body: &Bytes
             Standing::Follows(leader) => Answer::NotLeader(leader.map(|(leader, _)| leader.0)),
             Standing::Stopped(why) => return Err(stopped(why)),
         })),
+        CallKind::ReadIndex if *body == wire::PREPARE_TO_LEAD => {
+            replica.connect_to_voters().boxed().await;
+            Ok(Bytes::new())
+        }
         CallKind::ReadIndex => {
             replica.let_followers_catch_up();
             let answer: Result<_, ProposeError> = replica.read_index().boxed().await;

@@ -233,6 +233,8 @@ pub(crate) fn answer_from_bytes(bytes: &Bytes) -> Result<Answer, BadBytes> {
 
 /// The body of a call for a read index that asks the leader for its members instead. Earlier versions ignore the body.
 pub(crate) const ASK_FOR_MEMBERS: Bytes = Bytes::from_static(&[1]);
+/// The same for a call that tells a replica that it is about to lead.
+pub(crate) const PREPARE_TO_LEAD: Bytes = Bytes::from_static(&[2]);
 
 /// What a leader tells a node that asks for its members.
 pub(crate) fn members_to_bytes(status: &GroupStatus) -> Bytes {

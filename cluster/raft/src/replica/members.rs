@@ -83,22 +83,24 @@ impl Replica {
         }
     }
 
+    /// Returns the term, if this replica leads and `to` could succeed it.
+    fn check_successor(&self, to: NodeId) -> Result<u64, ProposeError> {
+        let (answers, metrics) = (self.node_heartbeats.answers(to), self.raft.metrics());
+        let now = metrics.borrow_watched();
+        let status = self.status_of(&now);
+        let can_succeed = status.leads && status.voters.contains(&to) && answers && has_caught_up(&now, to, 0);
+        can_succeed.then_some(status.term).ok_or(ProposeError::Unavailable)
+    }
+
     pub(crate) async fn transfer_leader(&self, to: NodeId) -> Result<(), ProposeError> {
+        if to == self.me && self.status().leads {
+            return Ok(());
+        }
+        // A leader cannot take a transfer back. If `to` does not take over, the group waits for an election.
+        self.check_successor(to)?;
+        self.prepare_successor(to).await.ok_or(ProposeError::Unavailable)?;
+        let term = self.check_successor(to)?;
         let mut metrics = self.raft.metrics();
-        let answers = self.node_heartbeats.answers(to);
-        let term = {
-            let now = metrics.borrow_and_update();
-            let status = self.status_of(&now);
-            if status.leads && to == self.me {
-                return Ok(());
-            }
-            // A leader cannot take a transfer back. If `to` is gone, the group waits for an election.
-            if !(status.leads && status.voters.contains(&to) && answers && has_caught_up(&now, to, 0)) {
-                return Err(ProposeError::Unavailable);
-            }
-            status.term
-        };
-        *self.succession.handed_to.lock() = Some((to, term));
         self.node_heartbeats.hand_over(self.group, term);
         self.raft.trigger().transfer_leader(to.0).await.map_err(|_| ProposeError::Stopped(self.stopped()))?;
         self.let_followers_catch_up();

@@ -4,17 +4,21 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use openraft::RaftMetrics;
 use openraft::async_runtime::WatchReceiver;
 use openraft::impls::ProgressResponder;
 use openraft::raft::ClientWriteResult;
 use parking_lot::Mutex;
 use rookery_base::ids::NodeId;
+use rookery_net::Purpose;
+use rookery_proto::raft::CallKind;
 use tokio::time::timeout;
 
 use super::Replica;
 use super::votes::leader_of;
 use crate::codec::COMMAND_OVERHEAD;
+use crate::net::wire::{ASK_FOR_MEMBERS, PREPARE_TO_LEAD};
 use crate::types::{Batch, TransferRequest, Types};
 
 /// How long a successor holds entries. After that the Raft core gets them, and refuses them unless it leads.
@@ -22,6 +26,11 @@ const MAX_HOLD: Duration = Duration::from_secs(1);
 /// How much it holds in one transfer. Further entries go to the Raft core at once.
 const MAX_HELD_BYTES: usize = 4 << 20;
 const MAX_HELD_ENTRIES: usize = 1024;
+
+/// How long a successor waits for its connections to the voters. One of them may be down.
+const CONNECT_WITHIN: Duration = Duration::from_millis(600);
+/// How long a leader waits until its successor is prepared.
+const PREPARE_WITHIN: Duration = Duration::from_millis(1500);
 
 type Responder = ProgressResponder<Types, ClientWriteResult<Types>>;
 
@@ -72,6 +81,35 @@ impl Succession {
 }
 
 impl Replica {
+    /// Does what `to` needs for a quick takeover, while this replica still serves. `None` if `to` does not respond.
+    pub(super) async fn prepare_successor(&self, to: NodeId) -> Option<()> {
+        let answered = |now: &RaftMetrics<Types>| now.heartbeat.as_ref()?.get(&to.0).copied().flatten();
+        let mut metrics = self.raft.metrics();
+        let before = answered(&metrics.borrow_watched());
+        // In openraft, a replica that has restarted takes no transfer until it has heard from the leader.
+        self.raft.trigger().heartbeat().await.ok()?;
+        let link = self.peers.link(to, Purpose::Raft);
+        let prepared = async {
+            link.call(self.group, CallKind::ReadIndex, PREPARE_TO_LEAD, false).answer().await.ok()?;
+            metrics.wait_until(|now| answered(now) != before).await.ok().map(drop)
+        };
+        timeout(PREPARE_WITHIN, prepared).await.ok()?
+    }
+
+    /// Opens the streams for votes and entries. Each would add three round trips to the transfer.
+    pub(crate) async fn connect_to_voters(&self) {
+        let purposes = if self.group.keeps_leases() { &[Purpose::Raft][..] } else { &[Purpose::Raft, Purpose::Shards] };
+        let mut calls = Vec::new();
+        for voter in self.status().voters.into_iter().filter(|voter| *voter != self.me) {
+            for purpose in purposes {
+                let call =
+                    self.peers.link(voter, *purpose).call(self.group, CallKind::ReadIndex, ASK_FOR_MEMBERS, false);
+                calls.push(call.within(CONNECT_WITHIN));
+            }
+        }
+        join_all(calls).await;
+    }
+
     /// The node to which this replica is handing its group.
     pub(crate) fn successor(&self) -> Option<NodeId> {
         self.successor_by(&self.raft.metrics().borrow_watched()).map(|(to, _)| to)
