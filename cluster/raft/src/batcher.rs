@@ -263,7 +263,7 @@ impl Way {
                 Answer::Unknown => return refuse(entry, &ProposeError::Unknown),
                 Answer::NotLeader(_) => {
                     entry.iter().for_each(|p| p.phase.store(QUEUED, Ordering::Release));
-                    self.order.set(number, Destination::Nowhere);
+                    self.order.refused(number);
                     sleep(RETRY).await;
                     handed = self.hand_over(number, &mut entry).await;
                 }

@@ -58,6 +58,16 @@ impl Order {
         self.changed.notify_waiters();
     }
 
+    /// The entry was not written. A node refuses at once, so it has accepted the earlier ones that it has not answered.
+    pub(super) fn refused(&self, number: u64) {
+        let mut entries = self.entries.lock();
+        if let Some(by @ (Destination::Here | Destination::There(_))) = entries.insert(number, Destination::Nowhere) {
+            entries.retain(|other, at| *other > number || *at != by);
+        }
+        drop(entries);
+        self.changed.notify_waiters();
+    }
+
     pub(super) fn remove(&self, number: u64) {
         self.entries.lock().remove(&number);
         self.changed.notify_waiters();
@@ -82,9 +92,9 @@ mod tests {
         order.set(2, OLD);
         assert_eq!(order.turn(3, || OLD).now_or_never(), Some(OLD));
         let mut third = pin!(order.turn(3, || NEW));
-        order.remove(1);
         assert_eq!(third.as_mut().now_or_never(), None);
-        order.set(2, Destination::Nowhere);
+        order.refused(2);
+        assert_eq!(order.turn(2, || NEW).now_or_never(), Some(NEW), "the old leader has accepted the first");
         assert_eq!(third.as_mut().now_or_never(), None);
         order.set(2, NEW);
         assert_eq!(third.now_or_never(), Some(NEW));
