@@ -101,6 +101,7 @@ impl Replica {
         self.prepare_successor(to).await.ok_or(ProposeError::Unavailable)?;
         let term = self.check_successor(to)?;
         let mut metrics = self.raft.metrics();
+        *self.succession.handed_to.lock() = Some((to, term));
         self.node_heartbeats.hand_over(self.group, term);
         self.raft.trigger().transfer_leader(to.0).await.map_err(|_| ProposeError::Stopped(self.stopped()))?;
         self.let_followers_catch_up();
