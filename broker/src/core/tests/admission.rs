@@ -101,7 +101,7 @@ fn connects_are_admitted_in_order_and_as_fast_as_they_are_served() {
     let (_, first) = w.storm(B, 100);
     assert_eq!(names(&first), ["0", "1", "2", "3"]);
     assert_eq!(names(&w.serve(&first[0])), ["4", "5"], "a quick answer makes room for two");
-    assert_eq!(claims(w.wait((CONNECT_DELAYS + 2) * ADMISSION_DELAY)), []);
+    assert_eq!(claims(w.wait(CONNECT_DELAYS * ADMISSION_DELAY * 5 / 3)), []);
     assert_eq!(w.core.stats.backlog.waiters(Work::Connects), 94);
     assert_eq!(w.serve(&first[1]), [], "a slow one narrows the window");
     assert_eq!(names(&w.serve(&first[2])), ["6", "7"]);
