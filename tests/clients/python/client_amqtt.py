@@ -35,10 +35,10 @@ class Link:
         return Message(message.topic, bytes(message.data), message.qos, bool(message.retain))
 
     async def ended(self):
-        # A task that waits for a message when the connection closes is cancelled. A later call fails without a session.
+        # A task that waits for a message when the connection closes is cancelled, or gets None. A later call fails.
         waiting = asyncio.ensure_future(self.client.deliver_message())
         await asyncio.wait({waiting})
-        closed = waiting.cancelled() or isinstance(waiting.exception(), AMQTTError)
+        closed = waiting.cancelled() or isinstance(waiting.exception(), AMQTTError) or waiting.result() is None
         assert closed, f"{waiting} instead of an end"
         return None
 
