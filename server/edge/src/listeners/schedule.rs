@@ -26,7 +26,7 @@ use super::{Failure, MAX_HANDSHAKES, Refusal, bytes_of};
 
 /// Pause after an accept error. File descriptors become free when connections end.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// What a listener does in one round. Both parts take about the same time.
+/// What a listener does before it lets other tasks run.
 const ROUND: Round = Round { accepts: 64, handshakes: 4 };
 /// How soon the listener looks again if all waiting handshakes have to wait longer.
 const RECHECK: Duration = Duration::from_millis(50);
@@ -133,13 +133,13 @@ impl Listener {
     /// Returns the connection when it has its turn.
     async fn wait(&self, mut greeted: Greeted, turn: oneshot::Receiver<()>) -> Option<Greeted> {
         self.stats.lock().waiting += 1;
-        let waited = self.stand_aside(&mut greeted, turn).await;
+        let waited = self.wait_for_turn(&mut greeted, turn).await;
         self.stats.lock().waiting -= 1;
         waited.inspect_err(|lost| self.count(lost, &greeted.caller)).is_ok().then_some(greeted)
     }
 
     /// Meanwhile, the connection takes neither the memory of a handshake, nor one of those that its address may have.
-    async fn stand_aside(&self, greeted: &mut Greeted, turn: oneshot::Receiver<()>) -> Result<(), Lost> {
+    async fn wait_for_turn(&self, greeted: &mut Greeted, turn: oneshot::Receiver<()>) -> Result<(), Lost> {
         let Greeted { accepted, hello, .. } = greeted;
         let charge = accepted.socket.charge().ok_or(Failure::Gone)?.clone();
         hello.shrink_to_fit();
