@@ -55,7 +55,7 @@ impl Route {
     /// `peer` answered as the leader.
     pub(crate) fn found(&self, peer: NodeId) {
         let mut state = self.0.lock();
-        // A leader that has named its successor still answers what it had accepted before.
+        // A late response from the old leader must not replace its successor.
         if state.missed.contains(&peer) && state.leader.is_some_and(|leader| leader != peer) {
             return;
         }

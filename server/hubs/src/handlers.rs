@@ -78,7 +78,7 @@ pub(super) struct Handlers {
     hubs: Mutex<BTreeMap<BrokerId, Arc<OfHub>>>,
     slots: Quota,
     requests: Quota,
-    /// A `connect` takes a turn here first, so that few of them are ahead of other events in `requests`.
+    /// Limits how many `connect` events wait in `requests`, where they would delay other events.
     connects: Quota,
 }
 

@@ -1,4 +1,4 @@
-//! Tells the steps of an admission that their client has left, so that it takes no turn from those that still wait.
+//! Cancels the admission of a client that has disconnected, so that it does not delay other clients.
 
 use rookery_broker::mqtt::codec::ReasonCode;
 use rookery_edge::local::Refused;

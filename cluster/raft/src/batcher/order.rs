@@ -58,7 +58,7 @@ impl Order {
         self.changed.notify_waiters();
     }
 
-    /// The entry was not written. A node refuses at once, so it has accepted the earlier ones that it has not answered.
+    /// The entry was not written. Refusals are immediate, so earlier entries still pending at that node were accepted.
     pub(super) fn refused(&self, number: u64) {
         let mut entries = self.entries.lock();
         if let Some(by @ (Destination::Here | Destination::There(_))) = entries.insert(number, Destination::Nowhere) {

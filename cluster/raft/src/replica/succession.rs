@@ -21,7 +21,7 @@ use crate::codec::COMMAND_OVERHEAD;
 use crate::net::wire::{ASK_FOR_MEMBERS, PREPARE_TO_LEAD};
 use crate::types::{Batch, TransferRequest, Types};
 
-/// How long a successor holds entries. After that the Raft core gets them, and refuses them unless it leads.
+/// How long a successor holds entries. If it is not the leader by then, they are refused.
 const MAX_HOLD: Duration = Duration::from_secs(1);
 /// How much it holds in one transfer. Further entries go to the Raft core at once.
 const MAX_HELD_BYTES: usize = 4 << 20;
@@ -36,7 +36,7 @@ type Responder = ProgressResponder<Types, ClientWriteResult<Types>>;
 
 #[derive(Default)]
 pub(super) struct Succession {
-    /// The node to which this replica last handed its group, and the term that it led.
+    /// The target of this replica's last leadership transfer, and the term in which the transfer began.
     pub(super) handed_to: Mutex<Option<(NodeId, u64)>>,
     /// Present while this replica takes its group over.
     held: Mutex<Option<Held>>,
@@ -69,7 +69,7 @@ impl Succession {
         }
     }
 
-    /// The oldest entry. New ones are held until this finds none, so that they do not overtake.
+    /// The oldest entry. To keep the order, new entries are held until the queue is empty.
     fn release(&self) -> Option<(Batch, Responder)> {
         let mut held = self.held.lock();
         let next = held.as_mut()?.entries.pop_front();

@@ -1,7 +1,7 @@
 //! The loop of one listener, which decides when each TLS handshake begins (R21).
 //!
-//! A handshake costs ten times as much as reading its ClientHello. So the listener reads all of those at once, and spends
-//! handshakes only on clients that are still there, and that the cluster can serve soon.
+//! A handshake costs ten times as much as reading its ClientHello. So the listener reads each ClientHello at once.
+//! It begins the handshake only if the client is still connected and the cluster can serve it soon.
 
 use std::future::{pending, ready};
 use std::time::Duration;
@@ -138,7 +138,7 @@ impl Listener {
         waited.inspect_err(|lost| self.count(lost, &greeted.caller)).is_ok().then_some(greeted)
     }
 
-    /// Meanwhile, the connection takes neither the memory of a handshake, nor one of those that its address may have.
+    /// A waiting connection reserves no handshake memory, and does not count towards its address's handshake limit.
     async fn wait_for_turn(&self, greeted: &mut Greeted, turn: oneshot::Receiver<()>) -> Result<(), Lost> {
         let Greeted { accepted, hello, .. } = greeted;
         let charge = accepted.socket.charge().ok_or(Failure::Gone)?.clone();
