@@ -178,3 +178,18 @@ fn a_restore_keeps_notes_and_ends_lossless_sessions() {
     assert_eq!(new.found(Among::Filter("t".into())), ["other"]);
     assert_eq!((new.note(&strict).stage, new.note(&strict).keeper), (Stage::Ended, None));
 }
+
+#[test]
+fn a_restore_of_one_broker_ends_lossless_sessions_even_if_a_part_is_repeated() {
+    let mut old = Shard::new();
+    old.noted("strict", true);
+    old.noted("other", false);
+    let action = TransferAction::Load(old.state().copy(Cursor::START).entries);
+    let load = Command::Transfer(TransferCommand { broker: BROKER, step: LogIndex(1), action }.into()).encode();
+    let mut new = Shard::at(Level::BROKER_MOVES, 1);
+    for _ in 0..2 {
+        new.apply(&load);
+        assert_eq!(new.found(Among::All), ["other"]);
+        assert_eq!(new.state().tally(BROKER).sessions, 1);
+    }
+}
