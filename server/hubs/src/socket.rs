@@ -25,6 +25,7 @@ use tokio_tungstenite::tungstenite::error::ProtocolError;
 use tokio_tungstenite::tungstenite::protocol::CloseFrame;
 use tokio_tungstenite::tungstenite::{Error, Message};
 
+use super::presence::Left;
 use super::session::{Broken, FRAME_BYTES, NO_MEMORY, code};
 
 /// A client that takes no frame for so long is disconnected.
@@ -178,6 +179,21 @@ impl Socket {
         self.peeked = Some(Box::new(next));
         if has_sent_more {
             pending::<()>().await;
+        }
+    }
+
+    /// Drops `wait` when a reliable client leaves without a request. A normal close is a request to end the connection.
+    pub async fn unless_lost<T>(&mut self, wait: impl Future<Output = T>) -> Result<T, Left> {
+        let lost = async {
+            self.left().await;
+            if matches!(self.peeked.as_deref(), Some(Err(Broken::Left))) {
+                pending::<()>().await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = lost => Err(Left),
+            result = wait => Ok(result),
         }
     }
 

@@ -1,6 +1,8 @@
 // Sessions while their clients move or wait, and while their nodes stop or die.
 const assert = require("node:assert/strict");
+const { once } = require("node:events");
 const { existsSync } = require("node:fs");
+const { createConnection } = require("node:net");
 const { test } = require("node:test");
 const express = require("express");
 const { Inbox, RELIABLE, dev, greeted, hub, listen, node, rookery, socket, until } = require("./support.js");
@@ -59,6 +61,34 @@ test("REST calls reach a reliable client while it changes its node", async (t) =
   const [last] = await Promise.all([recover(t, "restless", ws, 2), service(3).closeUserConnections("ann")]);
   await last?.closed;
   assert.equal(await recover(t, "restless", ws, 3), undefined);
+});
+
+test("a recovery whose client has left does not take the connection, but a normal close ends it", async (t) => {
+  const made = await watched(t, "abandoned", "disconnected");
+  const ws = await made.json(1, {}, RELIABLE);
+  /** The request and the close frame are one write, so the node reads them together. */
+  const recoverAndClose = (code) => {
+    const { host, hostname, port } = new URL(`ws://${node(2).ws}`);
+    const head = [
+      `GET /client/hubs/abandoned?awps_connection_id=${ws.id}&awps_reconnection_token=${ws.hello.reconnectionToken} HTTP/1.1`,
+      `Host: ${host}`,
+      "Connection: Upgrade",
+      "Upgrade: websocket",
+      "Sec-WebSocket-Version: 13",
+      `Sec-WebSocket-Key: ${Buffer.alloc(16).toString("base64")}`,
+      `Sec-WebSocket-Protocol: ${RELIABLE}`,
+    ];
+    const close = Buffer.from([0x88, 0x82, 0, 0, 0, 0, code >> 8, code & 0xff]);
+    const raw = createConnection(Number(port), hostname);
+    raw.write(Buffer.concat([Buffer.from(`${head.join("\r\n")}\r\n\r\n`), close]));
+    return once(raw.resume(), "close");
+  };
+  await recoverAndClose(1001);
+  await made.service(1).sendToConnection(ws.id, 1);
+  assert.equal((await Promise.race([ws.frames.next(), ws.closed])).data, 1);
+  await recoverAndClose(1000);
+  assert.equal((await made.events.next()).id, ws.id);
+  assert.equal(await recover(t, "abandoned", ws, 3), undefined);
 });
 
 test("the first event is retried, connected blocks no other, and a refused client is disconnected", async (t) => {

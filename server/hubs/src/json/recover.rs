@@ -3,18 +3,16 @@
 use std::sync::Arc;
 
 use hyper::upgrade::OnUpgrade;
-use rookery_base::ids::SessionId;
 use rookery_broker::mqtt::codec::ReasonCode;
 use rookery_edge::local::Refused;
 use rookery_edge::pauses::{STILL_PAUSED, after_pause, was_paused};
-use rookery_metadata::State;
 use rookery_shard::Note;
 use rookery_webpubsub::events::Source;
 use rookery_webpubsub::frames::Encoding;
 use rookery_webpubsub::profile::Profile;
 use rookery_webpubsub::token::{BadToken, Claims, is_recovery_token};
 
-use super::task::{Connection, Recovered};
+use super::task::{Connection, Opened, Recovered};
 use crate::members::{Command, Successor};
 use crate::notes::OwnNote;
 use crate::orders::Order;
@@ -22,14 +20,14 @@ use crate::records::Who;
 use crate::serve::Caller;
 use crate::session::json::Dialect;
 use crate::session::{code, groups_in, seen_by_worker};
-use crate::socket::{Socket, WebSocket, websocket};
+use crate::socket::{Socket, websocket};
 use crate::{Hubs, fields};
 
 /// The close code and the reason. After [`code::POLICY`] the client makes a new connection, otherwise it tries again.
 struct Unrecovered(u16, String);
 
 /// Gives the connection its socket.
-type Attach = Box<dyn FnOnce(WebSocket) + Send>;
+type Attach = Box<dyn FnOnce(Socket) + Send>;
 
 impl From<Refused> for Unrecovered {
     fn from(why: Refused) -> Self {
@@ -83,15 +81,23 @@ pub(crate) fn recover(
     hubs.spawn(async move {
         let Ok(upgraded) = upgrade.await else { return };
         let socket = websocket(upgraded, false, &by.charge);
+        if let Some(connection) = &connection
+            && let Some(member) = task.members.one(connection.pass.hub.broker, &id)
+            && let Ok(permit) = member.commands.clone().reserve_owned().await
+        {
+            permit.send(Command::Attach(Box::new(socket)));
+            return;
+        }
+        let mut socket = Socket::new(socket);
         let resumed = match connection {
-            Some(connection) => connection.resume().await,
+            Some(connection) => connection.resume(&mut socket).await,
             None => Err(Unrecovered(code::POLICY, "the reconnection token is not valid".to_owned())),
         };
         match resumed {
             Ok(attach) => attach(socket),
             Err(Unrecovered(code, why)) => {
                 task.note_refusal(Who { broker, from: by.from, connection: &id, user: None }, "recovery", &why);
-                Socket::new(socket).close(code, &why).await;
+                socket.close(code, &why).await;
             }
         }
     });
@@ -99,29 +105,15 @@ pub(crate) fn recover(
 }
 
 impl Connection {
-    async fn resume(self) -> Result<Attach, Unrecovered> {
-        let (hubs, broker, id) = (&self.hubs, self.pass.hub.broker, &self.source.connection);
-        if let Some(member) = hubs.members.one(broker, id)
-            && let Ok(permit) = member.commands.clone().reserve_owned().await
-        {
-            return Ok(Box::new(|socket| _ = permit.send(Command::Attach(Box::new(socket)))));
-        }
-        let before = after_pause(hubs.parts.state.clone(), broker).await.map_err(Refused::from)?;
-        let (session, note) = hubs.find_note(broker, id).await?.ok_or_else(ended)?;
-        self.resume_from_note(session, &note, &before).await
-    }
-
     fn order_to_yield(&self) -> Order {
         Order::Yield(self.source.connection.clone(), Successor::Recovers)
     }
 
-    /// The note was read after the view `before`.
-    async fn resume_from_note(
-        mut self,
-        session: SessionId,
-        note: &Note,
-        before: &State,
-    ) -> Result<Attach, Unrecovered> {
+    /// Takes the stored session from its old task. If this is cancelled, the session waits for another recovery.
+    async fn claim_session(&mut self) -> Result<(Opened, Note), Unrecovered> {
+        let broker = self.pass.hub.broker;
+        let before = after_pause(self.hubs.parts.state.clone(), broker).await.map_err(Refused::from)?;
+        let (session, note) = self.hubs.find_note(broker, &self.source.connection).await?.ok_or_else(ended)?;
         // The old task finishes its requests and stores their `ackId`s. If it is silent, the claim takes the session from it.
         if let Some(keeper) = note.keeper.map(|it| it.incarnation).filter(|it| !self.hubs.has_ended(*it)) {
             let report = self.hubs.at(keeper.node, note.key.broker, &self.order_to_yield()).await;
@@ -129,10 +121,10 @@ impl Connection {
                 return Err(busy());
             }
         }
-        self.pass.key = fields::key_in(note);
+        self.pass.key = fields::key_in(&note);
         let opened = self.open(false).await?;
         // After a move, the same session has another ID.
-        if was_paused(before, &self.hubs.state(), note.key.broker) {
+        if was_paused(&before, &self.hubs.state(), note.key.broker) {
             opened.client.disconnect().await;
             return Err(Refused::from(STILL_PAUSED).into());
         }
@@ -140,7 +132,13 @@ impl Connection {
             opened.client.end_session().await;
             return Err(ended());
         }
-        let member = self.add(&opened, fields::profile_in(note));
+        Ok((opened, note))
+    }
+
+    /// Continues a connection that has no task on this node.
+    async fn resume(mut self, socket: &mut Socket) -> Result<Attach, Unrecovered> {
+        let (opened, note) = socket.unless_lost(Box::pin(self.claim_session())).await.map_err(Refused::from)??;
+        let member = self.add(&opened, fields::profile_in(&note));
         let own = OwnNote::of(&member, true).ok_or_else(busy)?;
         let (note, stored) = own.open(fields::recovery(), true, None).await?;
         member.set_profile(Profile { groups: groups_in(&stored), ..fields::profile_in(&note) });

@@ -9,7 +9,7 @@ use rookery_broker::mqtt::codec::{Connect, ReasonCode, Version};
 use rookery_broker::mqtt::session::POSITION;
 use rookery_edge::local::{Client, Refused};
 use rookery_shard::worker_api::Subscription;
-use rookery_webpubsub::events::Source;
+use rookery_webpubsub::events::{Event, Source};
 use rookery_webpubsub::frames::Encoding;
 use rookery_webpubsub::profile::Profile;
 use rookery_webpubsub::reliable::{Done, MAX_UNACKNOWLEDGED, RECOVERY};
@@ -23,9 +23,9 @@ use crate::members::{Command, Member, Membership, Reply, SessionState, Successor
 use crate::notes::{Claim, OwnNote};
 use crate::presence::Presence;
 use crate::records::Counter;
-use crate::session::json::{Dialect, Exit};
+use crate::session::json::{Dialect, Exit, NOT_BACK};
 use crate::session::{Input, JsonSession};
-use crate::socket::WebSocket;
+use crate::socket::Socket;
 use crate::{Hubs, fields};
 
 /// How long a client's socket stays open while its shard stores how the connection has ended here.
@@ -49,7 +49,7 @@ pub(super) struct Opened {
 
 /// What a connection has when it is recovered.
 pub(super) struct Recovered {
-    pub socket: WebSocket,
+    pub socket: Socket,
     pub done: Done,
     /// Those that its worker has.
     pub subscriptions: Vec<Subscription>,
@@ -116,7 +116,7 @@ impl Connection {
         let mut link = Link::new(member, opened.client, self.source.clone(), note);
         link.events.awaits_connected = recovered.is_none();
         let recovered = recovered.map(|Recovered { socket, done, subscriptions }| {
-            link.socket.attach(socket);
+            link.socket = socket;
             (done, subscriptions)
         });
         let (done, subscriptions) = recovered.unzip();
@@ -187,6 +187,10 @@ async fn finish(mut link: Link, exit: Exit, closer: Option<Reply>, successor: Op
             tokio::join!(rest, after(is_stored, socket.close(end.code, &end.reason)));
         }
         Exit::Moved(done) => {
+            if is_stored {
+                // The client may leave before its recovery is complete. Otherwise the new task discards this event.
+                link.events.push(Event::disconnected(NOT_BACK, None));
+            }
             let (stored, is_stored) = oneshot::channel();
             let reply = async { successor.map(|successor| successor.send(SessionState::default()).is_ok()) };
             drop(socket);

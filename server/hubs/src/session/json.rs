@@ -45,7 +45,8 @@ const SETTLE: Duration = Duration::from_secs(1);
 const PUBLISHES: usize = 1024;
 /// Most bytes of requests that are held to find a `sequenceAck` behind them; the last one may exceed it.
 const HELD_BYTES: usize = 16 << 20;
-const NOT_BACK: &str = "the client has not come back in time";
+/// The reason in `disconnected` if a reliable connection is not recovered.
+pub const NOT_BACK: &str = "the client has not come back in time";
 
 /// How a client that is no MQTT client speaks. `Json` and `Reliable` exist in each [`Encoding`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

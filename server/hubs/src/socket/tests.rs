@@ -106,3 +106,23 @@ async fn a_client_that_closes_has_left_unless_it_has_sent_more() {
     assert_eq!(next(&mut socket).await, Ok(Message::binary(&b"a"[..])));
     assert_eq!(next(&mut socket).await, Err(Broken::Left));
 }
+
+#[tokio::test]
+async fn a_lost_socket_ends_a_wait_unless_its_client_has_made_a_request() {
+    let (mut socket, far) = pair(false).await;
+    let mut wait = Box::pin(socket.unless_lost(pending::<()>()));
+    assert_eq!(wait.as_mut().now_or_never(), None);
+    drop(far);
+    assert_eq!(wait.now_or_never(), Some(Err(Left)));
+
+    for (frame, outcome, read) in [
+        (&b"\x88\x82\0\0\0\0\x03\xe9"[..], Err(Left), Err(Broken::WentAway)),
+        (b"\x88\x82\0\0\0\0\x03\xe8", Ok(()), Err(Broken::Left)),
+        (b"\x81\x81\0\0\0\0a", Ok(()), Ok(Message::text("a"))),
+    ] {
+        let (mut socket, mut far) = pair(false).await;
+        far.write_all(frame).await.unwrap();
+        assert_eq!(socket.unless_lost(async {}).await, outcome);
+        assert_eq!(next(&mut socket).await, read);
+    }
+}
