@@ -116,7 +116,15 @@ impl Claims {
     ) -> Self {
         let inner = Inner {
             node,
-            streams: Streams::new(clock.clone(), consensus.clone(), meta.clone(), shards.clone(), Handle::current()),
+            streams: Streams::new(
+                node,
+                clock.clone(),
+                consensus.clone(),
+                meta.clone(),
+                control.clone(),
+                shards.clone(),
+                Handle::current(),
+            ),
             clock,
             applicants: Mutex::default(),
             outgoing: Mutex::default(),
@@ -202,8 +210,7 @@ impl Claims {
 
     /// The round trip to the farthest live node of the cell, without waits in queues.
     pub fn longest_round_trip(&self) -> Duration {
-        let others = self.0.meta.live().into_iter().filter(|it| it.node != self.0.node);
-        others.map(|it| self.0.control.distance(it.node).least).max().unwrap_or_default()
+        self.0.streams.longest_round_trip()
     }
 
     /// Counts since the start.

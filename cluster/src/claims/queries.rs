@@ -7,19 +7,18 @@ use rookery_base::consensus::ProposeError;
 use rookery_base::ids::{BrokerId, ClientId, GroupId, Nonce, SessionId};
 use rookery_base::level::Level;
 use rookery_base::limits::CLAIM_TIMEOUT;
-use rookery_shard::worker_api::{ClaimEvent, SubscriptionChanges};
+use rookery_shard::worker_api::{ClaimEvent, ClusterEvent, SubscriptionChanges};
 use rookery_shard::{ClaimKey, Claimant, Outcome, Proposal, is_queued};
 
 use super::Claims;
 use super::protocol::query::{Query, Step};
+use super::protocol::stream::FAR;
 use crate::feeds::Expected;
 
 /// How long a proposal may take.
 const ANSWER_WITHIN: Duration = CLAIM_TIMEOUT;
 /// Pause before a shard is asked again that has no queues yet.
 const ASK_AGAIN: Duration = Duration::from_millis(100);
-/// From this round trip on, the time that early filters save is worth their further messages.
-const FAR: Duration = Duration::from_millis(10);
 
 impl Claims {
     /// Stores changes of a session's subscriptions in its shard. Answered by [`ClaimEvent::Persisted`] or
@@ -40,6 +39,10 @@ impl Claims {
         let mut query = Query::recall(holder, ClaimKey { broker, client }, nonce);
         if let Some(resumption) = known {
             self.take_outcome(&mut query, Some(Outcome::Resumed(resumption)));
+            // The caller is the worker itself, so this wakes no thread.
+            if let Step::Answer(worker, event) = query.step() {
+                return self.post_now(worker, ClusterEvent::Claim(event));
+            }
         }
         self.0.runtime.spawn(self.clone().answer(query));
     }

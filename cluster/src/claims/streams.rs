@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream::FuturesUnordered;
@@ -10,7 +11,7 @@ use futures_util::{FutureExt, StreamExt};
 use parking_lot::Mutex;
 use rookery_base::clock::SharedClock;
 use rookery_base::consensus::{BoxFuture, ProposeError, SharedConsensus};
-use rookery_base::ids::{BrokerId, Epoch, GroupId, Incarnation, Sequence};
+use rookery_base::ids::{BrokerId, Epoch, GroupId, Incarnation, NodeId, Sequence};
 use rookery_base::limits::PROPOSAL_QUEUE;
 use rookery_shard::{ClaimKey, Proposal, Round, ShardLimits, Ticket};
 use tokio::runtime::Handle;
@@ -21,7 +22,7 @@ use tracing::error;
 use super::protocol::flush::Flushes;
 use super::protocol::stream::{Answer, Batch, Next, Stream, Urgency, Wake};
 use super::{BOUNDS, LocalShards, sleep};
-use crate::control::SharedMeta;
+use crate::control::{SharedControl, SharedMeta};
 
 /// Proposals of one stream that may be in flight. The others wait in its queue.
 const WINDOW: usize = 1024;
@@ -43,9 +44,11 @@ pub(super) struct Streams {
 /// What the task of a stream needs.
 #[derive(Clone)]
 struct Context {
+    node: NodeId,
     clock: SharedClock,
     consensus: SharedConsensus,
     meta: SharedMeta,
+    control: SharedControl,
     shards: LocalShards,
     flusher: Arc<Flusher>,
     /// The clients that have a [permit](super::permits).
@@ -53,6 +56,11 @@ struct Context {
 }
 
 impl Context {
+    fn longest_round_trip(&self) -> Duration {
+        let others = self.meta.live().into_iter().filter(|it| it.node != self.node);
+        others.map(|it| self.control.distance(it.node).least).max().unwrap_or_default()
+    }
+
     fn limits(&self, key: &ClaimKey) -> Option<ShardLimits> {
         match self.meta.session_limits(key.broker) {
             Some(limits) if self.permitted.lock().contains(key) => Some(limits.counted()),
@@ -89,15 +97,17 @@ pub(super) struct PendingProposal {
 impl Streams {
     /// No streams yet. Their tasks will run on `runtime`.
     pub(super) fn new(
+        node: NodeId,
         clock: SharedClock,
         consensus: SharedConsensus,
         meta: SharedMeta,
+        control: SharedControl,
         shards: LocalShards,
         runtime: Handle,
     ) -> Self {
         let (flusher, mut tasks) = (Arc::<Flusher>::default(), JoinSet::new());
         tasks.spawn_on(flusher.clone().run(clock.clone()), &runtime);
-        let context = Context { clock, consensus, meta, shards, flusher, permitted: Arc::default() };
+        let context = Context { node, clock, consensus, meta, control, shards, flusher, permitted: Arc::default() };
         Self { context, runtime, by_group: Mutex::default(), tasks: Mutex::new(tasks) }
     }
 
@@ -144,6 +154,10 @@ impl Streams {
     pub(super) fn known_epoch(&self, group: GroupId) -> Epoch {
         let heard = self.existing(group).map_or(Epoch(0), |stream| stream.state.lock().heard());
         heard.max(self.context.shards.epoch(group))
+    }
+
+    pub(super) fn longest_round_trip(&self) -> Duration {
+        self.context.longest_round_trip()
     }
 
     /// A count has found room for the next proposal of this client.
@@ -278,6 +292,8 @@ impl ShardStream {
                         round = batch.round;
                     }
                     self.propose(batch, &in_flight);
+                    let round_trip = self.context.longest_round_trip();
+                    self.state.lock().set_round_trip(round_trip);
                     continue;
                 }
                 Next::AwaitFlush => {

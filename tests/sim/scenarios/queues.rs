@@ -78,6 +78,47 @@ fn a_session_resumes_in_three_round_trips() {
             let conn = s.connect("kay", B, Terms::KEEP);
             s.must("connected", 400, || s.is_up(conn));
             assert!(s.present(conn));
+
+            // The release is still in flight. Waiting for its outcome would add almost two round trips.
+            s.run(1000);
+            s.disconnect(conn);
+            s.run(20);
+            let conn = s.connect("kay", B, Terms::KEEP);
+            s.must("connected behind the release", 420, || s.is_up(conn));
+            assert!(s.present(conn));
+            s.end();
+        },
+    );
+}
+
+#[test]
+#[ignore = "cluster: a further scenario"]
+fn sessions_resume_while_overlapping_claims_lose_their_link_or_leader() {
+    scene_of(
+        |shape| shape.distance = ms(50),
+        |s| {
+            let clients = ["kay", "lou", "max", "ned"];
+            let mut conns = clients.map(|client| s.subscribes(s.kept(client, A), "t", AtLeastOnce));
+            let publisher = s.up("ann", B);
+            for step in 0..4 {
+                let leader = s.leader(SHARD).expect("a leader");
+                for (position, (client, conn)) in clients.iter().zip(&mut conns).enumerate() {
+                    s.disconnect(*conn);
+                    s.run(20);
+                    *conn = s.connect(client, A, Terms::KEEP);
+                    s.run(20);
+                    if position == step && step < 2 {
+                        s.net.lock().reset(|from, to| (from, to) == (A, leader));
+                    } else if position == step {
+                        s.lead(SHARD, if leader == C { B } else { C });
+                    }
+                }
+                s.must("all are connected", 9000, || conns.iter().all(|conn| s.is_up(*conn)));
+                let messages = s.many(publisher, 1);
+                s.must("each gets only the new message", 5000, || conns.iter().all(|conn| s.got(*conn) == messages));
+                s.run(500);
+                s.must("the shard has a leader", 5000, || s.leader(SHARD).is_some());
+            }
             s.end();
         },
     );

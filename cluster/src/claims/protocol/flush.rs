@@ -15,7 +15,7 @@ const AFTER_ONE: Duration = Duration::from_micros(500);
 /// threads, which cost more than the rest of a claim.
 #[derive(Debug)]
 pub struct Flushes<S> {
-    /// Each stream at most once.
+    /// A stream that resends while it waits may be added again. Flushing it twice is harmless.
     waiting: Vec<S>,
     /// The earliest moment of the next flush.
     next: Moment,
@@ -28,7 +28,7 @@ impl<S> Default for Flushes<S> {
 }
 
 impl<S> Flushes<S> {
-    /// Adds a stream that does not wait yet. If this returns true, call [`Flushes::due`] after [`Flushes::pause`].
+    /// Adds a stream. If this returns true, call [`Flushes::due`] after [`Flushes::pause`].
     pub fn add(&mut self, stream: S) -> bool {
         self.waiting.push(stream);
         self.waiting.len() == 1

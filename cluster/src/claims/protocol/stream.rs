@@ -3,10 +3,13 @@
 //! [`Outbox`] numbers the proposals, and keeps each until it has an outcome. [`Stream`] decides when they are sent. An
 //! urgent proposal waits until everything sent before has its outcome, and then for the next [flush](super::flush).
 //! Proposals that are queued in the meantime are sent with it.
+//!
+//! Between distant nodes, that wait would add up to two round trips. There, batches overlap while the shard keeps up.
 
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -25,6 +28,13 @@ const RETRY: Duration = Duration::from_millis(50);
 pub const LINGER: Duration = Duration::from_millis(10);
 const _: () = assert!(FLUSH_EVERY.as_millis() < LINGER.as_millis());
 const _: () = assert!(LINGER.as_millis() * 10 < CLAIM_RESEND.as_millis());
+/// From this round trip on, saving one is worth further messages and commits.
+pub const FAR: Duration = Duration::from_millis(10);
+/// How often a stream may send overlapping batches in one round trip.
+const SENDS_PER_ROUND_TRIP: u32 = 8;
+/// A commit takes up to two round trips. After this many, the shard is overloaded or has no leader, and overlapping
+/// batches would only add work.
+const SLOW_ROUND_TRIPS: u32 = 4;
 
 /// The outcome of a proposal, or why there is none.
 pub type Answer = Result<Outcome, ProposeError>;
@@ -83,8 +93,12 @@ pub struct Stream<W> {
     first_round: Round,
     phase: Phase,
     queued: Queued,
-    /// Batches of this round without outcomes.
-    in_flight: usize,
+    /// When each unanswered batch of this round was sent, by its first number.
+    in_flight: BTreeMap<Sequence, Moment>,
+    /// How long the last batch was in flight.
+    last_latency: Duration,
+    /// See [`Stream::set_round_trip`].
+    round_trip: Duration,
     /// The last epoch in an outcome from this shard.
     heard: Epoch,
 }
@@ -97,8 +111,8 @@ enum Phase {
     AwaitsFlush,
     /// Sends until the queue is empty or the window is full.
     Sending,
-    /// Waits for the outcomes of everything that was sent.
-    AwaitsOutcomes,
+    /// Waits for the outcomes of everything that was sent up to this moment.
+    AwaitsOutcomes(Moment),
     /// A batch failed. Everything without an outcome is sent again at this moment.
     Paused(Moment),
 }
@@ -118,7 +132,16 @@ impl<W> Stream<W> {
     pub fn new(incarnation: Incarnation, window: usize, max_waiting: usize) -> Self {
         let outbox = Outbox::new(incarnation, window, max_waiting);
         let (first_round, phase, queued) = (outbox.round(), Phase::Idle, Queued::Nothing);
-        Self { outbox, first_round, phase, queued, in_flight: 0, heard: Epoch(0) }
+        Self {
+            outbox,
+            first_round,
+            phase,
+            queued,
+            in_flight: BTreeMap::new(),
+            last_latency: Duration::ZERO,
+            round_trip: Duration::ZERO,
+            heard: Epoch(0),
+        }
     }
 
     /// From now on `incarnation` proposes. Returns those who waited for outcomes of an earlier incarnation, which
@@ -135,7 +158,9 @@ impl<W> Stream<W> {
         }
         let waiters = self.outbox.give_up_all();
         self.outbox.renew(incarnation);
-        (self.first_round, self.in_flight, self.queued) = (self.outbox.round(), 0, Queued::Nothing);
+        self.first_round = self.outbox.round();
+        self.in_flight.clear();
+        self.queued = Queued::Nothing;
         if self.phase != Phase::AwaitsFlush {
             self.phase = Phase::Idle;
         }
@@ -145,6 +170,11 @@ impl<W> Stream<W> {
     /// The last epoch in an outcome from this shard.
     pub fn heard(&self) -> Epoch {
         self.heard
+    }
+
+    /// Sets the round trip to the farthest node, without waits in queues. Call [`Stream::next`] afterwards.
+    pub fn set_round_trip(&mut self, round_trip: Duration) {
+        self.round_trip = round_trip;
     }
 
     /// Queues a proposal. `applied` is the last epoch of the shard that this node has applied. A claim with the epoch 0 gets
@@ -209,12 +239,20 @@ impl<W> Stream<W> {
                     }
                 },
                 Phase::AwaitsFlush => return Next::Wait,
-                Phase::Sending => match self.batch(&limits) {
+                Phase::Sending => match self.batch(now, &limits) {
                     Some(batch) => return Next::Propose(batch),
-                    None => Phase::AwaitsOutcomes,
+                    None => Phase::AwaitsOutcomes(now),
                 },
-                Phase::AwaitsOutcomes if self.in_flight > 0 => return Next::Wait,
-                Phase::AwaitsOutcomes => Phase::Idle,
+                Phase::AwaitsOutcomes(_) if self.in_flight.is_empty() => Phase::Idle,
+                Phase::AwaitsOutcomes(sent) if self.queued == Queued::Urgent && self.may_overlap(now) => {
+                    let due = sent + self.round_trip / SENDS_PER_ROUND_TRIP;
+                    if now < due {
+                        return Next::Sleep(due);
+                    }
+                    self.phase = Phase::AwaitsFlush;
+                    return Next::AwaitFlush;
+                }
+                Phase::AwaitsOutcomes(_) => return Next::Wait,
                 Phase::Paused(until) if now < until => return Next::Sleep(until),
                 Phase::Paused(_) => Phase::Sending,
             };
@@ -232,8 +270,10 @@ impl<W> Stream<W> {
         if round < self.first_round {
             return Vec::new();
         }
-        if round == self.outbox.round() {
-            self.in_flight -= 1;
+        if round == self.outbox.round()
+            && let Some(sent) = numbers.first().and_then(|first| self.in_flight.remove(first))
+        {
+            self.last_latency = now.since(sent);
         }
         match outcomes.and_then(|outcomes| outcomes.iter().map(decoded).collect::<Result<Vec<_>, _>>()) {
             Ok(outcomes) => {
@@ -266,16 +306,27 @@ impl<W> Stream<W> {
 
     /// Everything without an outcome is sent again. Batches of the last round do not count as in flight any more.
     fn begin_round(&mut self, phase: Phase) {
-        (self.in_flight, self.phase) = (0, phase);
+        self.in_flight.clear();
+        self.phase = phase;
+    }
+
+    /// Whether a batch may be sent before the earlier ones have their outcomes.
+    fn may_overlap(&self, now: Moment) -> bool {
+        let longest_wait = self.in_flight.values().next().map_or(Duration::ZERO, |sent| now.since(*sent));
+        self.round_trip >= FAR && longest_wait.max(self.last_latency) < self.round_trip * SLOW_ROUND_TRIPS
     }
 
     fn send_soon(&mut self) -> Wake {
+        let was_urgent = self.queued == Queued::Urgent;
         self.queued = Queued::Urgent;
-        if self.phase != Phase::Idle {
-            return Wake::No;
+        match self.phase {
+            Phase::Idle => {
+                self.phase = Phase::AwaitsFlush;
+                Wake::AtFlush
+            }
+            Phase::AwaitsOutcomes(_) if !was_urgent && self.round_trip >= FAR => Wake::Now,
+            _ => Wake::No,
         }
-        self.phase = Phase::AwaitsFlush;
-        Wake::AtFlush
     }
 
     fn send_later(&mut self, now: Moment) -> Wake {
@@ -287,7 +338,7 @@ impl<W> Stream<W> {
     }
 
     /// The next batch. It fits into one entry of the shard's log.
-    fn batch(&mut self, limits: impl Fn(&ClaimKey) -> Option<ShardLimits>) -> Option<Batch> {
+    fn batch(&mut self, now: Moment, limits: impl Fn(&ClaimKey) -> Option<ShardLimits>) -> Option<Batch> {
         let mut batch = Batch { round: self.outbox.round(), numbers: Vec::new(), commands: Vec::new() };
         let mut bytes = 0;
         while batch.numbers.len() < MAX_ENTRY_COMMANDS && bytes <= PROPOSE_TOGETHER_BYTES {
@@ -297,12 +348,12 @@ impl<W> Stream<W> {
             batch.numbers.push(number);
             batch.commands.push(command);
         }
-        if batch.numbers.is_empty() {
+        let Some(&first) = batch.numbers.first() else {
             // Proposals that the window had no room for are sent as soon as it has.
             self.queued = if self.outbox.has_unsent() { Queued::Urgent } else { Queued::Nothing };
             return None;
-        }
-        self.in_flight += 1;
+        };
+        self.in_flight.insert(first, now);
         Some(batch)
     }
 }

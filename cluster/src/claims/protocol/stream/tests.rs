@@ -178,3 +178,85 @@ fn a_claim_has_the_last_epoch_that_its_node_knows_unless_it_brings_one() {
         assert_eq!(next(&mut s, 0), Next::Wait);
     }
 }
+
+/// A stream with a round trip of 80 ms, and its first batch, which was sent at time 0.
+fn distant() -> (Stream<u64>, Batch) {
+    let mut s = stream();
+    s.set_round_trip(Duration::from_millis(80));
+    let first = send_alone(&mut s, 0, 1);
+    (s, first)
+}
+
+/// Queues an urgent proposal, which must leave with the next flush.
+#[track_caller]
+fn send_alone(stream: &mut Stream<u64>, now: u64, nonce: u64) -> Batch {
+    if push(stream, now, nonce, Urgency::Now) == Wake::Now {
+        assert_eq!(next(stream, now), Next::AwaitFlush);
+    }
+    stream.flush();
+    let (batch, nonces) = sent(stream, now);
+    assert_eq!((nonces, next(stream, now)), (vec![nonce], Next::Wait));
+    batch
+}
+
+#[test]
+fn over_a_distance_urgent_batches_overlap_and_may_end_in_any_order() {
+    let (mut s, first) = distant();
+    assert_eq!((push(&mut s, 1, 2, Urgency::CanWait), next(&mut s, 1)), (Wake::No, Next::Wait));
+    assert_eq!(push(&mut s, 2, 3, Urgency::Now), Wake::Now);
+    assert_eq!((next(&mut s, 2), next(&mut s, 10)), (Next::Sleep(at(10)), Next::AwaitFlush));
+    s.flush();
+    let (second, nonces) = sent(&mut s, 10);
+    assert_eq!((nonces, next(&mut s, 10)), (vec![2, 3], Next::Wait));
+    assert_eq!(end(&mut s, 170, second, Ok(Outcome::Done)), [(2, Ok(Outcome::Done)), (3, Ok(Outcome::Done))]);
+    assert_eq!(end(&mut s, 171, first, Err(ProposeError::Unknown)), []);
+    assert_eq!(sent(&mut s, 221).1, [1], "only the unanswered proposal is sent again");
+}
+
+#[test]
+fn batches_do_not_overlap_while_the_shard_is_slow() {
+    let (mut s, first) = distant();
+    _ = push(&mut s, 320, 2, Urgency::Now);
+    assert_eq!(next(&mut s, 320), Next::Wait, "the first batch is late");
+    end(&mut s, 400, first, Ok(Outcome::Done));
+    assert_eq!(next(&mut s, 400), Next::AwaitFlush);
+    s.flush();
+    let (second, _) = sent(&mut s, 400);
+    assert_eq!(next(&mut s, 400), Next::Wait);
+    _ = push(&mut s, 450, 3, Urgency::Now);
+    assert_eq!(next(&mut s, 450), Next::Wait, "the first batch was late");
+    end(&mut s, 560, second, Ok(Outcome::Done));
+    assert_eq!(next(&mut s, 560), Next::AwaitFlush);
+    s.flush();
+    assert_eq!((sent(&mut s, 560).1, next(&mut s, 560)), (vec![3], Next::Wait));
+    send_alone(&mut s, 570, 4);
+}
+
+#[test]
+fn batches_that_overtake_another_cause_one_resend_in_order() {
+    let (mut s, first) = distant();
+    let second = send_alone(&mut s, 10, 2);
+    let third = send_alone(&mut s, 20, 3);
+    _ = push(&mut s, 170, 4, Urgency::Now);
+    assert_eq!(next(&mut s, 170), Next::AwaitFlush);
+    assert_eq!(end(&mut s, 170, second, Ok(Outcome::Gap { applied: Sequence(0) })), []);
+    let (again, nonces) = sent(&mut s, 170);
+    assert_eq!((nonces, next(&mut s, 170)), (vec![1, 2, 3, 4], Next::Wait));
+    s.flush();
+    assert_eq!(end(&mut s, 180, third, Ok(Outcome::Gap { applied: Sequence(0) })), []);
+    assert_eq!(end(&mut s, 190, first, Ok(Outcome::Done)), [(1, Ok(Outcome::Done))]);
+    assert_eq!(next(&mut s, 190), Next::Wait);
+    assert_eq!(end(&mut s, 330, again, Ok(Outcome::Done)).len(), 3);
+}
+
+#[test]
+fn overlapping_batches_stay_within_the_window() {
+    let (mut s, _) = distant();
+    for nonce in 2..=4 {
+        send_alone(&mut s, 10 * nonce, nonce);
+    }
+    _ = push(&mut s, 50, 5, Urgency::Now);
+    assert_eq!(next(&mut s, 50), Next::AwaitFlush);
+    s.flush();
+    assert_eq!(next(&mut s, 50), Next::Sleep(at(60)));
+}
