@@ -31,7 +31,8 @@ impl Core {
             && let (Some(session), Packet::Connack(connack)) = (client.durable(), &mut connack)
             && let Some(feed) = client.session_mut().feed_mut()
         {
-            let next = format!("{}.{}", session.id.0, feed.name_positions());
+            let id = feed.original_id.unwrap_or(session.id);
+            let next = format!("{}.{}", id.0, feed.name_positions());
             connack.properties.user_properties.push((POSITION.to_owned(), next));
         }
         if let Some((_, qos)) = connect.properties.user_properties.iter().find(|(name, _)| name == LINK)

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use rookery_base::consensus::UnknownCommand;
-use rookery_base::ids::{BrokerId, ClientId, Epoch, Incarnation, Nonce, QueueId, Sequence, SessionName};
+use rookery_base::ids::{BrokerId, ClientId, Epoch, Incarnation, Nonce, QueueId, Sequence, SessionId, SessionName};
 use rookery_base::level::Level;
 use rookery_base::topics::QueueOptions;
 use serde::{Deserialize, Serialize};
@@ -19,6 +19,8 @@ use crate::worker_api::{Home, QueueState, SessionGrant, Subscription};
 
 /// Version of commands and outcomes that this binary writes.
 const VERSION: u8 = 1;
+/// Version of an [`Outcome`] that is followed by [`QueueState::original_id`]. Only moves set that, so it needs level 14.
+const WITH_ORIGINAL_ID: u8 = 2;
 
 /// What a claim is for: a client ID of a broker. A shared queue has its whole filter in place of a client ID.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -350,12 +352,26 @@ impl Command {
 impl Outcome {
     /// Encodes it for the proposer.
     pub fn encode(&self) -> Bytes {
+        if let Self::Resumed(resumption) | Self::GrantedResumed { resumption, .. } = self
+            && let Some(id) = resumption.queue.original_id
+        {
+            return encode(WITH_ORIGINAL_ID, &(self, id));
+        }
         encode(VERSION, self)
     }
 
     /// Decodes the answer of a shard.
     pub fn decode(bytes: &[u8]) -> Result<Self, UnknownCommand> {
-        decode(VERSION, bytes, "shard outcome")
+        const WHAT: &str = "shard outcome";
+        if bytes.first() != Some(&WITH_ORIGINAL_ID) {
+            return decode(VERSION, bytes, WHAT);
+        }
+        let (mut outcome, id): (Self, SessionId) = decode(WITH_ORIGINAL_ID, bytes, WHAT)?;
+        let (Self::Resumed(resumption) | Self::GrantedResumed { resumption, .. }) = &mut outcome else {
+            return Err(UnknownCommand(format!("{WHAT}: an original ID without a session")));
+        };
+        resumption.queue.original_id = Some(id);
+        Ok(outcome)
     }
 }
 

@@ -74,6 +74,9 @@ pub(super) struct Queues {
     /// The number of each worker's next item.
     pub(super) streams: BTreeMap<(Incarnation, WorkerId), u64>,
     pub(super) seen: Seen,
+    /// The ID that each moved session had before its first move.
+    #[serde(skip)]
+    pub(super) original_ids: BTreeMap<QueueId, SessionId>,
     /// The full queues for which publishes are refused or links wait, and the limits that they have reached.
     pub(super) refusing: BTreeMap<BrokerId, (QueueLimits, BTreeSet<QueueId>)>,
     /// Whether a backup is being restored. Its sessions keep their IDs, so any queue may be yet to come.
@@ -225,6 +228,7 @@ impl ShardState {
         self.queues.change(id, |queue| queue.finish(&waiting, 0));
         self.stop_refusing(id);
         self.queues.by_id.remove(&id);
+        self.queues.original_ids.remove(&id);
     }
 
     /// Forgets what the shard remembers for a broker's queues, if it has none any more.

@@ -48,6 +48,7 @@ async function stream(t, url) {
       rest = lines.pop();
       for (const line of lines) {
         assert.notEqual(line, "event: end");
+        assert.notEqual(line, "event: gap");
         if (line.startsWith("id: ")) headers["Last-Event-ID"] = line.slice(4);
         if (line.includes('"payload"')) payloads.push(Number(JSON.parse(line.slice(6)).payload));
       }
@@ -99,7 +100,7 @@ test("clients reconnect once, and no feature loses a message", async (t) => {
     ...exactlyOnce,
     "push, by message ID": () => [...pushed.values()],
     consumer: () => distinct(own.consumer.got()),
-    stream: () => distinct(events),
+    stream: () => events,
   };
   const caughtUp = (last) => Promise.all(Object.entries(readers).map(([name, got]) => receives(name, got, last)));
 

@@ -7,7 +7,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use rookery_base::clock::{Moment, UnixMillis};
-use rookery_base::ids::GroupId;
+use rookery_base::ids::{GroupId, SessionId};
 use rookery_shard::worker_api::{FeedOrder, OpenPublishes, QueueState};
 use rookery_shard::{Progress, SEND_WINDOW, SERVED_SLACK, Stop};
 use rookery_storage::messages::Positions;
@@ -66,6 +66,8 @@ pub struct Feed {
     pub(super) handshakes: Handshakes,
     /// Whether each message names its position, see [`POSITION`](super::POSITION).
     pub(super) names_positions: bool,
+    /// See [`QueueState::original_id`].
+    pub original_id: Option<SessionId>,
     /// Set if the client is a link: the lowest QoS with which it gets messages, see [`LINK`](super::LINK).
     pub link_qos: Option<QoS>,
     /// The retained messages for its new subscriptions.
@@ -147,6 +149,7 @@ impl Feed {
             can_clear: false,
             handshakes: Handshakes::default(),
             names_positions: false,
+            original_id: queue.original_id,
             link_qos: None,
             copies: StoredCopies::default(),
             committed: first(&wants).min(first(&releasing)),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use rookery_base::clock::UnixMillis;
-use rookery_base::ids::{BrokerId, ClientId, QueueId};
+use rookery_base::ids::{BrokerId, ClientId, QueueId, SessionId};
 use rookery_base::limits::WhenFull;
 use rookery_storage::messages::Positions;
 use serde::{Deserialize, Serialize};
@@ -66,6 +66,7 @@ pub(crate) struct Tables {
     queues: BTreeMap<QueueId, QueueExtras>,
     partitions: BTreeMap<ClaimKey, PartitionOptions>,
     brokers: BTreeMap<BrokerId, BrokerExtras>,
+    original_ids: BTreeMap<QueueId, SessionId>,
 }
 
 impl QueueExtras {
@@ -101,6 +102,7 @@ impl Queues {
             queues: queues.collect(),
             partitions: partitions.filter(|(_, options)| *options != PartitionOptions::default()).collect(),
             brokers: self.brokers.clone(),
+            original_ids: self.original_ids.clone(),
         }
     }
 
@@ -116,6 +118,7 @@ impl Queues {
             }
         }
         self.brokers = tables.brokers;
+        self.original_ids = tables.original_ids;
     }
 }
 

@@ -346,7 +346,8 @@ impl ShardState {
                 if self.sessions.get_mut(key).and_then(|session| session.home.take()).is_some() {
                     self.queues.change(id.into(), Queue::lose_identifiers);
                 }
-                let queue = self.queue(id).map(Queue::state).unwrap_or_default();
+                let mut queue = self.queue(id).map(Queue::state).unwrap_or_default();
+                queue.original_id = self.queues.original_ids.get(&id.into()).copied();
                 let ended = self.expired.iter().map(|(node, number)| Incarnation { node: *node, number: *number });
                 Outcome::Resumed(Box::new(Resumption { subscriptions, queue, ended: ended.collect() }))
             }

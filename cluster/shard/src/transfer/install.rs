@@ -85,9 +85,10 @@ impl ShardState {
 
     /// Its filters are announced already, and its memory is counted.
     fn install_session(&mut self, key: &ClaimKey, id: SessionId, record: SessionRecord<'_>, source_time: u64) {
-        let SessionRecord { session, owner, restriction, note, will } = record;
+        let SessionRecord { session, original_id, owner, restriction, note, will } = record;
         let mut session = session.into_owned();
         session.id = id;
+        self.queues.original_ids.insert(id.into(), original_id);
         let left = session.ends.take().map(|ends| ends.saturating_sub(source_time));
         if session.home.take().is_some() {
             self.queues.change(id.into(), Queue::lose_identifiers);

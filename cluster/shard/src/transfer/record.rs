@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use rookery_base::ids::{ClientId, QueueId, SessionName};
+use rookery_base::ids::{ClientId, QueueId, SessionId, SessionName};
 use serde::{Deserialize, Serialize};
 
 use crate::claims::wills::DueWill;
@@ -35,6 +35,8 @@ pub(super) enum Kind<'a> {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct SessionRecord<'a> {
     pub session: Cow<'a, Session>,
+    /// The ID with which the session was created, in whichever shard.
+    pub original_id: SessionId,
     pub owner: Option<Owner>,
     pub restriction: Option<Cow<'a, Restriction>>,
     pub note: Option<Cow<'a, Note>>,
@@ -89,6 +91,7 @@ impl ShardState {
         let kind = if let Some(session) = self.sessions.get(key).filter(|session| id == session.id.into()) {
             Kind::Session(Box::new(SessionRecord {
                 session: Cow::Borrowed(session),
+                original_id: self.queues.original_ids.get(&id).copied().unwrap_or(session.id),
                 owner: session.owner,
                 restriction: self.restrictions.get(id).map(Cow::Borrowed),
                 note: self.note(NoteId::Session(session.id)).map(Cow::Borrowed),

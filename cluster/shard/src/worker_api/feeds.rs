@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rookery_base::clock::UnixMillis;
-use rookery_base::ids::{BrokerId, Epoch, GroupId, Nonce, QueueId, WorkerId};
+use rookery_base::ids::{BrokerId, Epoch, GroupId, Nonce, QueueId, SessionId, WorkerId};
 use rookery_base::level::Level;
 use rookery_storage::messages::Positions;
 use serde::{Deserialize, Serialize};
@@ -125,6 +125,10 @@ pub struct QueueState {
     /// The packet identifiers of the first positions, if an import has brought deliveries in flight. Later messages wait
     /// until these are finished.
     pub first_ids: Vec<u16>,
+    /// The ID that the session had before its first move. The released layout lacks it, so
+    /// [`Outcome::encode`](crate::Outcome::encode) writes it separately.
+    #[serde(skip)]
+    pub original_id: Option<SessionId>,
 }
 
 /// The QoS 2 publishes of a client whose PUBREL has not come. Any shard may remember them until their release.

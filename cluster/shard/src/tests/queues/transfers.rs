@@ -122,6 +122,32 @@ fn a_staged_copy_gets_no_publishes_and_counts_against_no_limit() {
 }
 
 #[test]
+fn a_session_keeps_its_original_id_through_two_moves_and_its_successor_gets_a_higher_one() {
+    let [mut first, mut second, mut third] = shards();
+    for _ in 0..3 {
+        first.offline_subscriber("earlier");
+    }
+    let original = first.offline_subscriber("c").session;
+    second.take_over(&mut [(SOURCE, &mut first)]);
+    second.transfer(SWITCHING + 1, TransferAction::SetGate(Gate::Frozen));
+    third.copy_from(PAUSING, OTHER_SOURCE, &second);
+    third.take_over(&mut []);
+    let restored = ShardState::restore(&third.state().snapshot()).unwrap();
+    assert_eq!(restored.queues.original_ids, third.state().queues.original_ids);
+
+    let (key, nonce) = (key_of("c"), Nonce(third.index));
+    let claim =
+        Proposal::Claim { key, nonce, clean_start: false, session_expiry: 60, heard: Epoch(u64::MAX), will: None };
+    let Outcome::GrantedResumed { epoch, session, resumption } = third.propose(A, claim) else { panic!("no session") };
+    assert_ne!(session.id, original);
+    assert_eq!(resumption.queue.original_id, Some(original));
+
+    third.release(&Client { key: key_of("c"), on: A, nonce, epoch, session: session.id }, KEEP);
+    assert!(third.connect_at(A, "c", true).session > original);
+    assert!(!third.state().queues.original_ids.values().any(|id| *id == original));
+}
+
+#[test]
 fn a_staged_session_has_not_ended() {
     let [mut source, mut target] = shards();
     let name = SessionName { shard: SOURCE, id: source.offline_subscriber("c").session };
