@@ -100,6 +100,8 @@ impl Level {
     pub const EARLY_FILTERS: Level = Level(14);
     /// Messages for push subscriptions carry the date of their publish.
     pub const LONG_STAMPS: Level = Level(14);
+    /// The IDs of server-sent events depend on the IDs of the cluster and the broker.
+    pub const EVENT_ID_OFFSETS: Level = Level(14);
     /// A broker can move to other shards, and can be restored into a running cluster.
     pub const BROKER_MOVES: Level = Level(14);
     /// The highest level that this binary supports.

@@ -91,6 +91,9 @@ pub struct Settings {
     pub pushes_to_ingest: bool,
     /// Whether all nodes can read [long stamps](super::stamp).
     pub has_long_stamps: bool,
+    /// Added to the session ID in the IDs of server-sent events. A restore reuses session IDs and positions, so it
+    /// changes this number.
+    pub event_id_offset: u64,
     /// Whether the broker is a hub.
     pub is_hub: bool,
     /// The operator's ceilings.
@@ -227,6 +230,7 @@ impl Default for Settings {
             pushed: Vec::new(),
             pushes_to_ingest: false,
             has_long_stamps: false,
+            event_id_offset: 0,
             is_hub: false,
         }
     }

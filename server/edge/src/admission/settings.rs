@@ -5,9 +5,10 @@ mod tests;
 
 use std::sync::Arc;
 
-use rookery_base::ids::BrokerId;
+use rookery_base::ids::{BrokerId, ClusterId};
 use rookery_base::level::Level;
 use rookery_base::limits::USUAL_PACKET_BYTES;
+use rookery_base::topics::mix;
 use rookery_broker::core::{Ceilings, HookTopics, QoS, Settings, UserNameRule, WillPolicy};
 use rookery_broker::mqtt::session::hub;
 use rookery_metadata::{Broker, BrokerLimits, HookRules, PushKind, State};
@@ -29,11 +30,20 @@ pub fn settings_of(state: &State, broker: &Broker) -> Settings {
         pushed: pushes.map(|it| it.filter.clone()).collect(),
         pushes_to_ingest: state.pushes_of(broker.id).any(|it| it.target.destination.kind == PushKind::Ingest),
         has_long_stamps: state.level() >= Level::LONG_STAMPS,
+        event_id_offset: state.cluster().map_or(0, |cluster| event_id_offset(state.level(), cluster.id, broker.id)),
         hook: hook_topics(state, broker),
         queues,
         ceilings: ceilings_of(state, broker.id),
         ..settings(&broker.settings.limits)
     }
+}
+
+/// See [`Settings::event_id_offset`]. Each restore changes one of the two IDs. All releases must compute the same value.
+fn event_id_offset(level: Level, cluster: ClusterId, broker: BrokerId) -> u64 {
+    if level < Level::EVENT_ID_OFFSETS {
+        return 0;
+    }
+    mix(mix(cluster.0 as u64) ^ broker.0 as u64) >> 16
 }
 
 /// The operator's ceilings on a broker.

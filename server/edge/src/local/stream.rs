@@ -80,6 +80,17 @@ impl Place {
         let (session, position) = text.split_once('.')?;
         Some(Self { session: session.parse().ok()?, position: position.parse().ok()? })
     }
+
+    /// Where a stream continues if its queue begins here and the program has the events up to `last`, and whether
+    /// events may be missing. `offset` is [`rookery_broker::core::Settings::event_id_offset`].
+    fn resume_after(self, last: Option<&str>, offset: u64) -> (Self, bool) {
+        let session = self.session.wrapping_add(offset);
+        // IDs from before cluster version 14 have no offset.
+        let known = last.and_then(Self::parse).filter(|last| [session, self.session].contains(&last.session));
+        let next = known.map(|last| last.position.saturating_add(1));
+        let has_gap = last.is_some() && next.is_none_or(|next| next < self.position);
+        (Self { session, position: next.unwrap_or(self.position) }, has_gap)
+    }
 }
 
 impl Local {
@@ -118,7 +129,11 @@ impl Local {
         let mut subscription = Subscription { connection, given, held, hold: hold.into(), gap, wanted: wanted_from };
         let last = wanted.kept.as_ref().and_then(|kept| kept.last.as_deref());
         match first {
-            Some(first) => subscription.go_on_after(last, first),
+            Some(first) => {
+                let (next, has_gap) = first.resume_after(last, by.settings.event_id_offset);
+                subscription.wanted = Some(next);
+                subscription.gap = has_gap;
+            }
             None => subscription.skip_known(last),
         }
         Ok(subscription)
@@ -126,15 +141,7 @@ impl Local {
 }
 
 impl Subscription {
-    /// The program has the messages up to `last`, and the queue has those from `first` on.
-    fn go_on_after(&mut self, last: Option<&str>, first: Place) {
-        let known = last.and_then(Place::parse).filter(|last| last.session == first.session);
-        let next = known.map(|last| Place { position: last.position.saturating_add(1), ..last });
-        self.gap = last.is_some() && next.is_none_or(|next| next.position < first.position);
-        self.wanted = next.or(Some(first));
-    }
-
-    /// The same while homes have the queues. They repeat their messages before the SUBACK.
+    /// Skips the messages up to `last` while homes have the queues. They repeat their messages before the SUBACK.
     fn skip_known(&mut self, last: Option<&str>) {
         let messages = &mut self.connection.subscriber.early;
         let is_last = |message: &Publish| message.dup && last.is_some_and(|last| id(message).as_deref() == Some(last));
@@ -192,4 +199,24 @@ fn id(message: &Publish) -> Option<String> {
     let mut hasher = DefaultHasher::new();
     (&message.topic, &message.payload).hash(&mut hasher);
     Some(format!("{packet_id}-{:08x}", hasher.finish() as u32))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_id_of_this_session_since_the_last_restore_skips_events() {
+        for (case, last, position, has_gap) in [
+            ("the first request", None, 10, false),
+            ("a held event", Some("1007.14"), 15, false),
+            ("from before the upgrade", Some("7.14"), 15, false),
+            ("too old", Some("1007.3"), 4, true),
+            ("of an ended session", Some("1006.14"), 10, true),
+            ("from before a restore", Some("2007.500"), 10, true),
+        ] {
+            let (next, gap) = Place { session: 7, position: 10 }.resume_after(last, 1000);
+            assert_eq!((next.session, next.position, gap), (1007, position, has_gap), "{case}");
+        }
+    }
 }

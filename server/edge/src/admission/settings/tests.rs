@@ -153,3 +153,14 @@ fn message(topic: &str, qos: QoS) -> Publish {
 fn publish(topic: &str, qos: QoS) -> Packet {
     Packet::Publish(Box::new(message(topic, qos)))
 }
+
+#[test]
+fn either_kind_of_restore_changes_the_ids_of_events_once_all_nodes_are_upgraded() {
+    let offsets = |level| {
+        [(1, 1), (2, 1), (1, 2)].map(|(cluster, broker)| event_id_offset(level, ClusterId(cluster), BrokerId(broker)))
+    };
+    let [before, in_new_cluster, with_new_id] = offsets(Level::EVENT_ID_OFFSETS);
+    assert_ne!(before, in_new_cluster);
+    assert_ne!(before, with_new_id);
+    assert_eq!(offsets(Level(13)), [0; 3]);
+}
