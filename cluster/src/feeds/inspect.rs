@@ -3,6 +3,7 @@
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use rookery_base::blocking::spawn_blocking;
 use rookery_base::ids::{BrokerId, GroupId, WorkerId};
 use rookery_base::topics::Partition;
@@ -88,16 +89,25 @@ pub fn copy_messages(
 }
 
 /// Turns the cluster times of copied messages into dates, because a restored cluster takes its time from a wall clock.
-pub fn with_dates(mut part: MessagesPart, lag: Lag) -> MessagesPart {
-    if lag == Lag::default() {
-        return part;
-    }
+pub fn with_dates(part: MessagesPart, lag: Lag) -> MessagesPart {
+    map_bodies(part, |body| QueuedMessage::shifted(body, lag.0))
+}
+
+/// As [`with_dates`], for a backup below level 14. It drops the original times, which 0.2.0 could not read.
+pub(super) fn with_dates_only(part: MessagesPart, lag: Lag) -> MessagesPart {
+    map_bodies(part, |body| match QueuedMessage::decode(body) {
+        Some(message) if lag != Lag::default() => {
+            QueuedMessage { queued_at: lag.date_of(message.queued_at), ..message }.encode()
+        }
+        _ => body.clone(),
+    })
+}
+
+fn map_bodies(mut part: MessagesPart, change: impl Fn(&Bytes) -> Bytes) -> MessagesPart {
     for entry in &mut part.0 {
         let BackupEntry::Messages { messages, .. } = entry else { continue };
         for stored in messages {
-            if let Some(message) = QueuedMessage::decode(&stored.body) {
-                stored.body = QueuedMessage { queued_at: lag.date_of(message.queued_at), ..message }.encode();
-            }
+            stored.body = change(&stored.body);
         }
     }
     part

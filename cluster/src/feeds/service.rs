@@ -20,7 +20,7 @@ use tonic::service::RoutesBuilder;
 use tonic::{Response, Status, Streaming};
 
 use super::Sources;
-use super::inspect::{MessagesCursor, MessagesPart, with_dates};
+use super::inspect::{MessagesCursor, MessagesPart, with_dates_only};
 use super::wire::{Reply, Request};
 
 /// How long a leader may take to accept a link.
@@ -61,7 +61,7 @@ pub(super) async fn copy_here(
 ) -> Option<Result<MessagesPart, String>> {
     let replica = sources.replica(shard).filter(|_| consensus.status(shard).leads)?;
     consensus.linearize(shard).await.ok()?;
-    Some(replica.copy_messages(cursor).await.map(|part| with_dates(part, sources.lag(shard))))
+    Some(replica.copy_messages(cursor).await.map(|part| with_dates_only(part, sources.lag(shard))))
 }
 
 /// The same from another node. `None` also if it does not answer.

@@ -97,9 +97,10 @@ impl Session {
     ) -> u64 {
         let (Some(feed), mut damaged) = (self.window.feed.as_mut(), 0) else { return 0 };
         for (position, (tag, body)) in (stretch.first..).zip(&stretch.messages) {
-            let (delivery, queued) = (Delivery::of_tag(*tag), QueuedMessage::decode(body));
+            let delivery = Delivery::of_tag(*tag);
+            let (queued, original_time) = QueuedMessage::decode_with_original_time(body).unzip();
             let (bytes, cost) = (queued.as_ref().map_or(0, |it| it.bytes()) as u32, Stretch::cost_of(body) as u32);
-            let queued_at = queued.as_ref().map_or(0, |it| it.queued_at.0);
+            let queued_at = original_time.map_or(0, |time| time.0);
             let mut arrived =
                 Arrived { position, bytes, cost, kept: None, is_allowed: false, is_expired: false, is_traced };
             match queued.and_then(|it| Dequeued::of(&it.at_most(age), time)).zip(QoS::from_u8(delivery.qos)) {

@@ -20,7 +20,7 @@ use crate::mqtt::codec::{Forwardable, Publish};
 pub const STAMP: &str = "rookery-stamp";
 /// Replaces [`STAMP`] if more than the client ID is needed.
 pub const LONG_STAMP: &str = "rookery-ident";
-/// Has a message's position in its queue. For a push subscription, a dot and the time when it was queued follow.
+/// Has a message's position in its queue. For a push subscription, a dot and the time when it was first queued follow.
 pub const POSITION: &str = "rookery-position";
 /// In the CONNACK for a hub's task, if its session has a queue in its shard: the session's ID, a dot, and the epoch of the
 /// claim.

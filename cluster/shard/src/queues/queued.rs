@@ -1,7 +1,8 @@
 //! A message as it is in a queue: its tag and its body in the [message store](rookery_storage::messages).
 //!
 //! The tag is the receiver's [`Delivery`], in the bits that the options of a subscription have. The body is the same
-//! for all receivers: time, lifetime and topic as postcard, then the content.
+//! for all receivers: time, lifetime and topic as postcard, then the content. If a move or a backup has shifted the
+//! time, the original time is in the bits above the lifetime's 32. Such a body needs level 14.
 
 use std::ops::Range;
 
@@ -100,8 +101,33 @@ pub struct QueuedMessage<'a> {
 impl<'a> QueuedMessage<'a> {
     /// `None` if no shard has made this message.
     pub fn decode(body: &'a [u8]) -> Option<Self> {
-        let ((queued_at, lifetime, topic), content) = postcard::take_from_bytes(body).ok()?;
-        Some(Self { queued_at, lifetime, topic, content })
+        Self::decode_with_original_time(body).map(|(message, _)| message)
+    }
+
+    /// Also returns the time that the message had before it was first [shifted](Self::shifted).
+    #[inline]
+    pub fn decode_with_original_time(body: &'a [u8]) -> Option<(Self, UnixMillis)> {
+        let ((queued_at, packed, topic), content) = postcard::take_from_bytes::<(UnixMillis, u128, &str)>(body).ok()?;
+        let original = match (packed >> u32::BITS) as u64 {
+            0 => queued_at,
+            millis => UnixMillis(millis),
+        };
+        Some((Self { queued_at, lifetime: packed as u32, topic, content }, original))
+    }
+
+    /// The same body for a clock that is `by` milliseconds ahead. It keeps its original time too, because the message
+    /// IDs of push subscriptions may contain that.
+    pub fn shifted(body: &'a Bytes, by: i64) -> Bytes {
+        match Self::decode_with_original_time(body) {
+            Some((message, original)) if by != 0 => {
+                let queued_at = UnixMillis(message.queued_at.0.saturating_add_signed(by));
+                let packed = (u128::from(original.0) << u32::BITS) | u128::from(message.lifetime);
+                // Writing to a vector cannot fail.
+                let head = postcard::to_stdvec(&(queued_at, packed, message.topic)).unwrap_or_default();
+                [head.as_slice(), message.content].concat().into()
+            }
+            _ => body.clone(),
+        }
     }
 
     /// Its form in the store.
@@ -196,5 +222,24 @@ impl Queued {
     /// Each body, with the keys and tags of its messages, in the order of the publishes.
     pub fn by_body(&self) -> impl Iterator<Item = (&[u8], &[(Key, u64)])> {
         self.publishes.iter().map(|(body, messages)| (&self.bodies[body.clone()], &self.messages[messages.clone()]))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_keeps_its_original_time_however_often_it_is_shifted() {
+        const ORIGINAL: u64 = 1_800_000_000_000;
+        for lifetime in [0, 60, u32::MAX] {
+            let at = |millis| QueuedMessage { queued_at: UnixMillis(millis), lifetime, topic: "t", content: b"x" };
+            let mut body = at(ORIGINAL).encode();
+            assert_eq!(QueuedMessage::shifted(&body, 0), body);
+            for (by, expected) in [(0, ORIGINAL), (5000, ORIGINAL + 5000), (-7000, ORIGINAL - 2000)] {
+                body = QueuedMessage::shifted(&body, by);
+                assert_eq!(QueuedMessage::decode_with_original_time(&body), Some((at(expected), UnixMillis(ORIGINAL))));
+            }
+        }
     }
 }

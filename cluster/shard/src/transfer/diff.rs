@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher as _};
 
 use bytes::Bytes;
-use rookery_base::clock::UnixMillis;
 use rookery_base::ids::{BrokerId, QueueId};
 use rookery_base::limits::MAX_SHARD_COMMAND_BYTES;
 use rookery_base::slots::SlotSet;
@@ -156,7 +155,7 @@ impl Plan {
                 break;
             }
         }
-        batch.bodies = content.bodies.into_iter().map(|body| shifted(body, time_shift)).collect();
+        batch.bodies = content.bodies.iter().map(|body| QueuedMessage::shifted(body, time_shift)).collect();
         Ok(batch)
     }
 }
@@ -205,15 +204,5 @@ impl Content {
             self.bodies.push(body.clone());
             self.bodies.len() - 1
         })
-    }
-}
-
-/// The same message, queued so many milliseconds later.
-fn shifted(body: Bytes, by: i64) -> Bytes {
-    match QueuedMessage::decode(&body) {
-        Some(message) if by != 0 => {
-            QueuedMessage { queued_at: UnixMillis(message.queued_at.0.saturating_add_signed(by)), ..message }.encode()
-        }
-        _ => body,
     }
 }

@@ -233,3 +233,17 @@ fn a_client_is_told_when_one_unacknowledged_message_stops_its_session() {
     assert_eq!([check(0, true), check(29, true), check(30, false), check(31, true)], [Ok(()); 4]);
     assert!(check(61, true).unwrap_err().what.contains("still unacknowledged"));
 }
+
+#[test]
+fn a_push_subscription_gets_the_time_that_a_message_had_before_a_move() {
+    let mut client = Client::new(QueueState::default());
+    client.session.gets_stamps = true;
+    let mut content = BytesMut::new();
+    Message::own("t", QoS::AtLeastOnce, Forwardable::stored(&[]), b"x").encode_content(Marks::default(), &mut content);
+    let body = QueuedMessage { queued_at: UnixMillis(1000), lifetime: 0, topic: "t", content: &content }.encode();
+    let stretch = Stretch { first: 0, messages: vec![(1, QueuedMessage::shifted(&body, 5000))] };
+    client.session.take_fed(Reading::default(), &stretch, |_, _| FedTerms { is_allowed: true, ids: None });
+    client.session.pump(NOW, &mut client.out).unwrap();
+    let sent = client.out.take();
+    assert!(sent.ends_with(b"0.1000x"), "the position, the time and the payload: {sent:?}");
+}
