@@ -21,7 +21,7 @@ pub(crate) async fn load(admin: &Admin, data: RestoredData) -> Result<(), String
     let view = admin.metadata.view();
     let moving = view.move_of(data.broker).filter(|it| it.phase == MovePhase::Restoring);
     let moving = moving.ok_or("the restore has ended")?;
-    let lag = room::check(admin, moving).await?.ok_or("no node that can serve the broker responds")?;
+    let lag = room::check(admin, moving).await.map_err(|no_room| no_room.to_string())?;
     if !data.retained.is_empty() {
         retained::restore(&admin.queries, &view, data.broker, data.retained).await?;
     }

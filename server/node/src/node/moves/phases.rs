@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use rookery_admin::api::Everywhere as _;
 use rookery_base::backoff::Backoff;
-use rookery_base::clock::SharedClock;
+use rookery_base::clock::{Moment, SharedClock};
 use rookery_base::ids::CellId;
 use rookery_base::names::named;
 use rookery_metadata::{BrokerHome, BrokerMove, CommandBody, MoveChange, MovePhase, MoveProgress};
@@ -23,7 +23,6 @@ use crate::node::services::NodeServices;
 
 const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
 const REPORT_EVERY: Duration = Duration::from_secs(1);
-const CHECK_ROOM_EVERY: Duration = Duration::from_secs(1);
 /// After a pass this short, little is left for the pause.
 const SHORT_PASS: Duration = Duration::from_secs(1);
 /// The first pause is given up after this time, and each further one may take that much longer.
@@ -96,18 +95,15 @@ impl Coordinator {
 
     /// Fails if the copy does not fit, either while it grows or when it is complete.
     async fn copy_if_it_fits(&self) -> Result<(), String> {
+        let began = self.clock.now();
         let check = || room::check(&self.admin, &self.moving);
-        let lack_of_room = async {
-            loop {
-                sleep(CHECK_ROOM_EVERY).await;
-                if let Err(reason) = check().await {
-                    return reason;
-                }
-            }
-        };
-        tokio::select! {
-            () = self.work_until_done() => check().await.map(drop),
-            reason = lack_of_room => Err(reason),
+        room::copy_if_it_fits(|| self.work_until_done(), check, |obstacle| self.note_obstacle(began, obstacle)).await
+    }
+
+    fn note_obstacle(&self, work_began: Moment, obstacle: &str) {
+        // A new home or a new leader needs a moment, which is not worth a report.
+        if self.clock.now().since(work_began) >= REPORT_EVERY && self.progress.lock().set_obstacle(obstacle) {
+            tracing::warn!(broker = %self.moving.broker, %obstacle, "the move of a broker waits");
         }
     }
 
@@ -115,10 +111,7 @@ impl Coordinator {
         let (began, mut failures) = (self.clock.now(), 0);
         loop {
             let Err(obstacle) = Box::pin(self.work()).await else { return };
-            // A new home or a new leader needs a moment, which is not worth a report.
-            if self.clock.now().since(began) >= REPORT_EVERY && self.progress.lock().set_obstacle(&obstacle) {
-                tracing::warn!(broker = %self.moving.broker, %obstacle, "the move of a broker waits");
-            }
+            self.note_obstacle(began, &obstacle);
             let pause = RETRY.fail(&mut failures);
             sleep(if self.moving.phase.is_paused() { RETRY.after(0) } else { pause }).await;
         }
