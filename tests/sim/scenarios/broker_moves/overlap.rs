@@ -4,7 +4,7 @@ use rookery_shard::{Gate, ShardState};
 
 use super::*;
 
-/// The first region that gets a shard gets [`SHARD`], so the queues of this one move.
+/// The shard that the queues leave. They move to [`SHARD`], which the cluster assigns to the first home region.
 const OLD_SHARD: GroupId = GroupId(2);
 
 impl Scene {

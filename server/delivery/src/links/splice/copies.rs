@@ -196,7 +196,7 @@ impl Splice<'_> {
                 for topic in missing.keys() {
                     self.history.missed_deletions.note(topic, b"");
                 }
-                "that broker has not restarted, so they are either deleted or hidden by its ACL".to_owned()
+                "that broker has not restarted, so either its ACL hides them or a client deleted them".to_owned()
             }
             Finding::Unknown => format!("without {UPTIME_TOPIC}, the bridge cannot tell a restart from a deletion"),
         };
