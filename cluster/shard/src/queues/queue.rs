@@ -257,7 +257,17 @@ impl Queue {
         let Handshakes { releasing, publishes, unclear_before, first_ids, .. } =
             self.handshakes.as_deref().cloned().unwrap_or_default();
         let (waiting, next, sent, maybe_sent) = (self.waiting.clone(), self.next, self.sent, self.maybe_sent);
-        QueueState { waiting, next, sent, maybe_sent, releasing, publishes, unclear_before, first_ids, original_id: None }
+        QueueState {
+            waiting,
+            next,
+            sent,
+            maybe_sent,
+            releasing,
+            publishes,
+            unclear_before,
+            first_ids,
+            original_id: None,
+        }
     }
 
     fn change_handshakes<T>(&mut self, change: impl FnOnce(&mut Handshakes) -> T) -> T {
