@@ -155,6 +155,7 @@ pub enum LinkChange {
         remote: Remote,
         further_rules: Vec<LinkRule>,
         options: LinkOptions,
+        paused: bool,
     },
     /// By its ID, because the secrets are encrypted for that link.
     SetServer {
@@ -320,14 +321,14 @@ impl State {
 pub(super) fn run(state: &mut State, cx: Cx, change: &LinkChange) -> Answer {
     let changed = |old: &Link| Link { modified_on: time_of_change(state, cx, old.modified_on), ..old.clone() };
     match change.clone() {
-        LinkChange::Create { id, broker, name, first_rule, remote, further_rules, options } => {
+        LinkChange::Create { id, broker, name, first_rule, remote, further_rules, options, paused } => {
             let link = Link {
                 id,
                 broker,
                 name,
                 first_rule,
                 remote,
-                paused: false,
+                paused,
                 created_on: cx.at,
                 modified_on: cx.at,
                 further_rules,

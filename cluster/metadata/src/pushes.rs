@@ -159,7 +159,7 @@ pub struct PushPatch {
 /// A change of push subscriptions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PushChange {
-    Create { id: PushId, broker: BrokerId, name: Name, filter: String, target: PushTarget },
+    Create { id: PushId, broker: BrokerId, name: Name, filter: String, target: PushTarget, paused: bool },
     Update { broker: BrokerId, name: Name, patch: PushPatch },
     Delete { broker: BrokerId, name: Name },
 }
@@ -242,8 +242,8 @@ impl State {
 
 pub(super) fn run(state: &mut State, cx: Cx, change: &PushChange) -> Answer {
     match change.clone() {
-        PushChange::Create { id, broker, name, filter, target } => {
-            let push = Push { id, broker, name, filter, target, paused: false, created_on: cx.at, modified_on: cx.at };
+        PushChange::Create { id, broker, name, filter, target, paused } => {
+            let push = Push { id, broker, name, filter, target, paused, created_on: cx.at, modified_on: cx.at };
             state.check_new_push(&push)?;
             store(state, push);
             state.note(cx.index, Change::Broker { id: broker, restricts: false });

@@ -2172,6 +2172,9 @@ pub struct CreatePushSubscriptionRequest {
     /// Whether the destination is tried first. FAILED_PRECONDITION if that fails. Absent: true, except for HTTP.
     #[prost(bool, optional, tag = "33")]
     pub check: ::core::option::Option<bool>,
+    /// Create it paused: it queues messages, and delivers none until it is resumed.
+    #[prost(bool, tag = "34")]
+    pub paused: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListPushSubscriptionsRequest {
@@ -2823,6 +2826,9 @@ pub struct CreateLinkRequest {
     /// Stay at a further URL until that one fails.
     #[prost(bool, tag = "33")]
     pub round_robin: bool,
+    /// Create it paused: it does not connect to the other broker until it is resumed.
+    #[prost(bool, tag = "34")]
+    pub paused: bool,
 }
 /// What is absent or empty stays as it is. But a URL replaces all credentials, `further_urls`, `round_robin`, `alpn` and
 /// `no_bridge_bit` too.

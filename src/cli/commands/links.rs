@@ -323,6 +323,7 @@ fn creation(mut r: UpdateLinkRequest) -> Result<CreateLinkRequest, Failure> {
         key: r.key,
         alpn: r.alpn,
         no_bridge_bit: r.no_bridge_bit,
+        paused: false,
     })
 }
 

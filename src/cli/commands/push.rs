@@ -338,5 +338,6 @@ fn creation(
         when_full: r.when_full.unwrap_or_default(),
         dead_letter_topic: r.dead_letter_topic.unwrap_or_default(),
         on_outage: r.on_outage.unwrap_or_default(),
+        paused: false,
     }
 }

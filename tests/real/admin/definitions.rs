@@ -86,6 +86,20 @@ async fn a_second_apply_disconnects_nobody_and_a_changed_secret_is_applied() {
 
 #[tokio::test]
 #[ignore = "cluster: a further cluster for definitions"]
+async fn a_new_paused_bridge_does_not_contact_its_server() {
+    let cluster = start(1).await;
+    let server = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+    server.set_nonblocking(true).expect("is a socket");
+    let address = server.local_addr().expect("is bound");
+    let link = format!("links: [{{name: copy, url: 'mqtt://{address}', rules: [{{filter: a}}], paused: true}}]");
+    write(&cluster, "f.yaml", &of_demo_broker(&[&link]));
+    cli(&cluster, "apply f.yaml").await;
+    assert_unchanged(&cluster, "f.yaml").await;
+    assert_eq!(server.accept().expect_err("nobody has connected").kind(), std::io::ErrorKind::WouldBlock);
+}
+
+#[tokio::test]
+#[ignore = "cluster: a further cluster for definitions"]
 async fn a_refused_file_changes_nothing_and_only_prune_deletes() {
     let cluster = start(1).await;
     let login = |path: &str, headers: &str| {

@@ -216,6 +216,7 @@ fn pushes() -> Vec<Body> {
         name: name(text),
         filter: "f".into(),
         target: target.clone(),
+        paused: false,
     };
     let (url, dead_letter_topic) = (Some("v".into()), Some(Some("d".into())));
     let patch = PushPatch { url, dead_letter_topic, attempts: Some(4), paused: Some(true), ..<_>::default() };

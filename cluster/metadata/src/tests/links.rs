@@ -17,7 +17,8 @@ fn create(id: u128, client: &str) -> CommandBody {
     let (id, name, remote) = (LinkId(id), name(&format!("l{id}")), Remote::Server(server));
     let (further_rules, options) = <_>::default();
     CommandBody::Link(
-        LinkChange::Create { id, broker: BROKER, name, first_rule, remote, further_rules, options }.into(),
+        LinkChange::Create { id, broker: BROKER, name, first_rule, remote, further_rules, options, paused: false }
+            .into(),
     )
 }
 

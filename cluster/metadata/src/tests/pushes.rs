@@ -18,7 +18,7 @@ fn target(dead: Option<&str>) -> PushTarget {
 /// The subscription `p{id}`.
 fn create_in(broker: BrokerId, id: u128, filter: &str, target: PushTarget) -> CommandBody {
     let (id, name) = (PushId(id), name(&format!("p{id}")));
-    CommandBody::Push(PushChange::Create { id, broker, name, filter: filter.into(), target })
+    CommandBody::Push(PushChange::Create { id, broker, name, filter: filter.into(), target, paused: false })
 }
 
 fn create(id: u128, filter: &str, dead: Option<&str>) -> CommandBody {

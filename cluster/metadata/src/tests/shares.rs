@@ -72,7 +72,7 @@ fn a_namespace_cannot_use_up_the_push_subscriptions() {
         let target =
             PushTarget { url: "https://example.com".into(), dead_letter_topic: None, attempts: 2, ..<_>::default() };
         let (id, broker, name, filter) = (PushId(n), BrokerId(broker), name(&format!("p{n}")), "a".into());
-        CommandBody::Push(PushChange::Create { id, broker, name, filter, target })
+        CommandBody::Push(PushChange::Create { id, broker, name, filter, target, paused: false })
     };
     for (level, left) in [(Level::INGESTS_AND_HUBS, 0), (Level::TENANT_SHARES, 32)] {
         let mut log = two_namespaces(level);
@@ -88,7 +88,7 @@ fn each_lane_counts_as_a_push_subscription() {
         let options = PushOptions { lanes: MAX_PUSH_LANES, ..<_>::default() };
         let target = PushTarget { url: "u".into(), attempts: 2, options, ..<_>::default() };
         let (id, broker, name, filter) = (PushId(n), BrokerId(broker), name(&format!("p{n}")), "a".into());
-        CommandBody::Push(PushChange::Create { id, broker, name, filter, target })
+        CommandBody::Push(PushChange::Create { id, broker, name, filter, target, paused: false })
     };
     let mut log = two_namespaces(Level::TENANT_SHARES);
     assert_eq!(fill(&mut log, |n| push(1, n)), 16);

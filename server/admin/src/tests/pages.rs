@@ -21,7 +21,14 @@ async fn filled() -> World {
             (PushTarget { url, dead_letter_topic: None, attempts: 2, ..<_>::default() }, Name::parse(name).unwrap());
         for command in [
             CommandBody::CreateAccount { id: AccountId(n), name: name.into(), max_namespaces: 1 },
-            CommandBody::Push(PushChange::Create { id: PushId(n), broker: id, name: named, filter, target }),
+            CommandBody::Push(PushChange::Create {
+                id: PushId(n),
+                broker: id,
+                name: named,
+                filter,
+                target,
+                paused: false,
+            }),
         ] {
             world.metadata.propose(command).await.unwrap().1.into_result().unwrap();
         }

@@ -60,6 +60,13 @@ impl World {
 }
 
 #[tokio::test]
+async fn a_subscription_can_be_created_paused() {
+    let world = World::with_nodes(&["1"]).await;
+    let create = admin::CreatePushSubscriptionRequest { paused: true, ..new("orders") };
+    assert_eq!(world.pushes().create(world.ask(create)).await.unwrap().into_inner().state, "paused");
+}
+
+#[tokio::test]
 async fn from_creation_to_deletion_with_the_audit_log() {
     let world = World::with_nodes(&["1"]).await;
     let create = admin::CreatePushSubscriptionRequest { request_id: "a".repeat(32), ..new("Orders") };

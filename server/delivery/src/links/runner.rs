@@ -172,7 +172,11 @@ impl Runner<'_> {
     async fn keep_going(&self, history: &mut History) -> Infallible {
         {
             let progress = &mut self.status.lock().progress;
-            (progress.modified_on, progress.qos, progress.failures) = (self.link.modified_on, None, 0);
+            // The creation of a paused link is confirmed only when its messages are being queued.
+            if !self.link.paused || self.link.modified_on != self.link.created_on {
+                progress.modified_on = self.link.modified_on;
+            }
+            (progress.qos, progress.failures) = (None, 0);
             progress.warnings.clear();
         }
         history.forget_rejections();
@@ -216,6 +220,7 @@ impl Runner<'_> {
             for (side, _) in self.queues() {
                 self.subscribe(side, attempts).await?;
             }
+            self.status.lock().progress.modified_on = self.link.modified_on;
             attempts.renew_at = self.now() + RENEW_EVERY;
         }
         if attempts.history.is_new {

@@ -75,7 +75,14 @@ impl World {
             CommandBody::CreateAccount { id: ACCOUNT, name: "one".into(), max_namespaces: 1 },
             CommandBody::CreateNamespace { id, account: ACCOUNT, name: name(), description: "".into(), max_brokers: 1 },
             CommandBody::CreateBroker { id: BROKER, namespace: id, name: name(), settings, keys },
-            CommandBody::Push(PushChange::Create { id: PushId(1), broker: BROKER, name: name(), filter, target }),
+            CommandBody::Push(PushChange::Create {
+                id: PushId(1),
+                broker: BROKER,
+                name: name(),
+                filter,
+                target,
+                paused: false,
+            }),
         ] {
             change(&views, body);
         }

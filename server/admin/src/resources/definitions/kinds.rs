@@ -17,10 +17,9 @@ use rookery_edge::auth::unseal_headers;
 use rookery_metadata::SecretHeaders;
 use serde_json::Value;
 
+use super::Settings;
 use super::resource::{Place, Resource};
-use super::{Field, Kind, Settings};
 use crate::api::ApiResult;
-use crate::api::rest::fields::body;
 use crate::resources::keys::actions::sealing::unreadable;
 
 /// In the order in which they are applied. A kind follows all that it can refer to, and users follow the ACLs that
@@ -42,14 +41,12 @@ pub const ALL: &[&dyn Resource] = &[
     &brokers::Domains,
 ];
 
-const PAUSED: Field = body("paused", Kind::Flag, "Whether delivery is paused. Messages are queued meanwhile.");
-
 /// A setting that is a text; empty if it is not given.
 fn text<'a>(settings: &'a Settings, name: &str) -> &'a str {
     settings.get(name).and_then(Value::as_str).unwrap_or_default()
 }
 
-/// A setting of [`Kind::Limits`]; empty if it is not given.
+/// A setting of [`super::Kind::Limits`]; empty if it is not given.
 fn texts_by_name(settings: &Settings, name: &str) -> HashMap<String, String> {
     settings.get(name).and_then(|it| serde_json::from_value(it.clone()).ok()).unwrap_or_default()
 }

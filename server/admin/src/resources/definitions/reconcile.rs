@@ -213,10 +213,6 @@ impl Reconciler {
             body.insert(model.spec.key.to_owned(), self.at(path).name().into());
         }
         self.call(model, path, Request { route: model.spec.create, values: body }).await?;
-        if given.get("paused") == Some(&Value::Bool(true)) {
-            // A paused resource does not have to connect.
-            self.reply.unconfirmed.clear();
-        }
         let created = self.existing(wanted)?;
         self.update(wanted, &created, &given, true).await.map(drop)
     }

@@ -53,7 +53,16 @@ pub async fn create(call: Call, r: CreateLinkRequest) -> ApiResult<admin::Link> 
     let remote = remote(&caller, id, &given, None)?.ok_or_else(no_destination)?;
     let must_wait = check_allowed(&caller, &remote, r.allow_later)?;
     let options = creation::options(&r)?;
-    let change = LinkChange::Create { id, broker, name: name.clone(), first_rule, remote, further_rules, options };
+    let change = LinkChange::Create {
+        id,
+        broker,
+        name: name.clone(),
+        first_rule,
+        remote,
+        further_rules,
+        options,
+        paused: r.paused,
+    };
     let (index, _) = caller.write(|| command(change)).await?;
     settled(&caller.after(index).await?, broker, &name, "created", must_wait).await
 }

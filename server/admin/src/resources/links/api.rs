@@ -149,7 +149,7 @@ pub fn register(catalog: &mut Catalog) {
             namespace: NAMESPACE, broker: BROKER,
             incoming: query("incoming", Kind::Flag, "List the links that other brokers of this cluster have to this one."),
         });
-        /// Creates a link with one filter, or with `rules`. After the answer, it is connected and misses no message.
+        /// Creates a link with one filter, or with `rules`. Unless it is paused, it is connected after the answer, and misses no message.
         POST BROKER_PATH "/links", createLink: create(CreateLinkRequest {
             namespace: NAMESPACE, broker: BROKER,
             name: required(body("name", Kind::Name, "Unique in its broker.")),
@@ -159,6 +159,7 @@ pub fn register(catalog: &mut Catalog) {
             url: URL, mqtt_version: VERSION, client_id: CLIENT_ID, user_name: USER_NAME, password: PASSWORD,
             ca: CA, certificate: CERTIFICATE, key: KEY, alpn: ALPN, no_bridge_bit: NO_BRIDGE_BIT, allow_later: ALLOW_LATER,
             round_robin: ROUND_ROBIN,
+            paused: body("paused", Kind::Flag, "Whether it is paused. Messages are queued meanwhile."),
         });
         /// Describes a link, with its state and its last error.
         GET BROKER_PATH "/links/{link}", describeLink: describe(LinkRequest { namespace: NAMESPACE, broker: BROKER, name: NAME });

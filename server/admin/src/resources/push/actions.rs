@@ -33,7 +33,7 @@ const ASK_EVERY: Duration = Duration::from_millis(50);
 
 pub async fn create(call: Call, r: admin::CreatePushSubscriptionRequest) -> ApiResult<PushSubscription> {
     let (of, name) = (BrokerRef::parse(&r.namespace, &r.broker)?, name_in("name", &r.name)?);
-    let filter = r.filter.clone();
+    let (filter, paused) = (r.filter.clone(), r.paused);
     let kind = settings::kind_in(&r.url);
     let mut r = settings::of_creation(r);
     if matches!(kind, Ok(PushKind::Http)) {
@@ -49,7 +49,7 @@ pub async fn create(call: Call, r: admin::CreatePushSubscriptionRequest) -> ApiR
         name: name.clone(),
         filter,
         target: PushTarget { attempts: ATTEMPTS, destination, ..PushTarget::default() },
-        paused: false,
+        paused,
         created_on: <_>::default(),
         modified_on: <_>::default(),
     };
@@ -60,7 +60,8 @@ pub async fn create(call: Call, r: admin::CreatePushSubscriptionRequest) -> ApiR
         caller.state.check_new_push(&push)?;
         try_destination(&caller, &push).await?;
     }
-    let change = PushChange::Create { id: push.id, broker, name: push.name, filter: push.filter, target: push.target };
+    let change =
+        PushChange::Create { id: push.id, broker, name: push.name, filter: push.filter, target: push.target, paused };
     let (index, _) = caller.write(|| Ok(CommandBody::Push(change))).await?;
     // From then on, every node names the publishers of its messages.
     caller.in_cluster(index).await?;

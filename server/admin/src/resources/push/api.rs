@@ -142,6 +142,7 @@ pub fn register(catalog: &mut Catalog) {
             headers: HEADERS, table: TABLE, view: VIEW, topic: TOPIC, sasl_mechanism: SASL_MECHANISM, user_name: USER_NAME,
             password: PASSWORD, ca: CA, certificate: CERTIFICATE, key: KEY, lanes: LANES, queue_bytes: QUEUE_BYTES,
             when_full: WHEN_FULL, on_outage: ON_OUTAGE, check: CHECK,
+            paused: body("paused", Kind::Flag, "Whether delivery is paused. Messages are queued meanwhile."),
         });
         /// Describes a push subscription, with its state and its last error.
         GET BROKER_PATH "/push/{subscription}", describePushSubscription:

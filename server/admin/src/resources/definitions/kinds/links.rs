@@ -7,7 +7,7 @@ use rookery_metadata::{Link, Side};
 use serde_json::{Value, json};
 
 use super::brokers::deleted_with;
-use super::{PAUSED, text};
+use super::text;
 use crate::api::parse::new_name;
 use crate::api::view::View as _;
 use crate::api::{ApiError, ApiResult};
@@ -55,7 +55,6 @@ impl Resource for Links {
             other_routes: &["pauseLink", "resumeLink"],
             // They are short for one item of `rules`.
             skipped: &["filter", "direction", "local_prefix", "remote_prefix", "qos"],
-            extra: vec![PAUSED],
             secrets: &["password", "key"],
             sticky: &["client_id", "paused"],
             write_only: &["allow_later"],

@@ -6,7 +6,7 @@ use rookery_delivery::push::destination::{Secrets, ingest_in, kind_of, split_pas
 use rookery_metadata::{Push, PushKind};
 use serde_json::{Value, json};
 
-use super::{PAUSED, header_lines, text};
+use super::{header_lines, text};
 use crate::api::parse::new_name;
 use crate::api::view::View as _;
 use crate::api::{ApiError, ApiResult};
@@ -32,7 +32,6 @@ impl Resource for Subscriptions {
             update: "updatePushSubscription",
             delete: "deletePushSubscription",
             other_routes: &["pausePushSubscription", "resumePushSubscription"],
-            extra: vec![PAUSED],
             secrets: &["headers", "password", "key"],
             sticky: &["paused"],
             write_only: &["check"],

@@ -106,7 +106,7 @@ fn link_to_server(r: &CreateLinkRequest, sealing: &Sealing<'_>) -> ApiResult<Lin
         name: name_in("name", &r.name)?,
         first_rule,
         remote: Remote::Server(server(&destination(r), None, Level::LATEST, sealing)?),
-        paused: false,
+        paused: r.paused,
         created_on: UnixMillis::default(),
         modified_on: UnixMillis::default(),
         further_rules,
