@@ -6,7 +6,7 @@ const { readFileSync } = require("node:fs");
 const { test } = require("node:test");
 const express = require("express");
 const WebSocket = require("ws");
-const { Inbox, RELIABLE, connect, dev, hub, listen, node, rookery, socket, until } = require("./support.js");
+const { Inbox, RELIABLE, connect, dev, hub, listen, node, rookery, socket } = require("./support.js");
 
 /** A hub whose handler puts each event into an inbox. The test answers user events. */
 async function handled(t, name) {
@@ -161,10 +161,10 @@ async function gated(t, name) {
       if (params.event !== "connect") response.end();
     });
   await rookery("hub", "handler", "set", name, "--url", `${await listen(t, app)}/{event}`, "--system-events", "connect,connected,disconnected");
-  /** Sends a CONNECT, by default with Clean Session. Resolves with a function that leaves, and waits for the node's next frame. */
-  const begin = async (userId, packet = "100c00044d5154540402003c0000") => {
+  /** Sends a CONNECT with Clean Session. Resolves with a function that leaves, and waits for the node's next frame. */
+  const begin = async (userId) => {
     const ws = await socket(t, await made.url(1, { clientProtocol: "mqtt", userId }), "mqtt");
-    ws.send(Buffer.from(packet, "hex"));
+    ws.send(Buffer.from("100c00044d5154540402003c0000", "hex"));
     return () => {
       ws.close();
       return once(ws._socket, "data");
@@ -198,19 +198,4 @@ test("a client that leaves while its handler decides is disconnected without bei
   await leave();
   asked.response.json({});
   assert.equal((await made.events.next()).name, "disconnected");
-});
-
-test("a client without Clean Session that leaves while its handler decides gets no session", async (t) => {
-  const made = await gated(t, "sessionless");
-  const leave = await made.begin("gone", "100d00044d5154540400003c000164"); // The client ID is "d".
-  const asked = await made.events.next();
-  await leave();
-  asked.response.json({});
-  const isRefused = async () => JSON.stringify(await rookery("hub", "refusals", "sessionless")).includes("has left");
-  await until(() => made.events.items.length > 0 || isRefused());
-  assert.deepEqual(made.events.items.map((it) => it.name), []);
-  const returned = made.device(1, { userId: "gone" }, { clientId: "d", clean: false, protocolVersion: 4 });
-  (await made.events.next()).response.json({});
-  assert.equal((await returned).connack.sessionPresent, false);
-  assert.equal((await made.events.next()).name, "connected");
 });

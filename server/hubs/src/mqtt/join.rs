@@ -89,7 +89,11 @@ impl Newcomer<'_> {
     async fn connect(&self, connect: Connect, profile: &Profile) -> Result<(Client, Connack, Earlier), Refused> {
         let Self { hubs, arrival, by, .. } = *self;
         let send = |connect| hubs.parts.local.connect(by.clone(), (arrival.from, arrival.transport), connect);
-        let (client, connack) = arrival.presence.unless_left(send(connect.clone())).await??;
+        // Without Clean Start, only the end of a session makes the `disconnected` that follows an allowed `connect`.
+        let needs_session =
+            !connect.clean_start && ["connect", "disconnected"].iter().all(|name| hubs.has_handler(by.broker, name));
+        let sent = send(connect.clone());
+        let (client, connack) = if needs_session { sent.await? } else { arrival.presence.unless_left(sent).await?? };
         if !connack.session_present {
             let order = Order::Yield(by.client.to_string(), Successor::Fresh(hubs.parts.clock.wall().0));
             if !hubs.here(by.broker, &order).await.found && !connect.client_id.is_empty() {
