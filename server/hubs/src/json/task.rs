@@ -188,7 +188,7 @@ async fn finish(mut link: Link, exit: Exit, closer: Option<Reply>, successor: Op
         }
         Exit::Moved(done) => {
             if is_stored {
-                // The client may leave before its recovery is complete. Otherwise the new task discards this event.
+                // Sent only if the session ends unrecovered. A successful recovery discards it.
                 link.events.push(Event::disconnected(NOT_BACK, None));
             }
             let (stored, is_stored) = oneshot::channel();

@@ -159,7 +159,7 @@ pub fn register(catalog: &mut Catalog) {
             url: URL, mqtt_version: VERSION, client_id: CLIENT_ID, user_name: USER_NAME, password: PASSWORD,
             ca: CA, certificate: CERTIFICATE, key: KEY, alpn: ALPN, no_bridge_bit: NO_BRIDGE_BIT, allow_later: ALLOW_LATER,
             round_robin: ROUND_ROBIN,
-            paused: body("paused", Kind::Flag, "Whether it is paused. Messages are queued meanwhile."),
+            paused: body("paused", Kind::Flag, "Whether it is paused. An external broker queues messages only after the first connection."),
         });
         /// Describes a link, with its state and its last error.
         GET BROKER_PATH "/links/{link}", describeLink: describe(LinkRequest { namespace: NAMESPACE, broker: BROKER, name: NAME });
