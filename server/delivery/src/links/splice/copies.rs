@@ -196,7 +196,7 @@ impl Splice<'_> {
                 for topic in missing.keys() {
                     self.history.missed_deletions.note(topic, b"");
                 }
-                "that broker has not restarted, so either its ACL hides them or a client deleted them".to_owned()
+                "that broker has not restarted; the messages were deleted, or the bridge may not read them".to_owned()
             }
             Finding::Unknown => format!("without {UPTIME_TOPIC}, the bridge cannot tell a restart from a deletion"),
         };

@@ -25,8 +25,10 @@ pub(super) enum NoRoom {
     Unknown(String),
 }
 
-/// Runs `copy`, which must be repeatable, until it is complete and `check` confirms that it fits. While the room is unknown,
-/// the copy stops and `on_wait` gets the reason. Fails if the target is full.
+/// Runs `copy`, and checks regularly that the target has room. Fails if the target is full.
+///
+/// If a node does not answer, the copy is cancelled and `on_wait` gets the reason. The copy starts again after the next
+/// successful check, so it must be safe to repeat.
 pub(super) async fn copy_if_it_fits<Copying, Checking>(
     copy: impl Fn() -> Copying,
     check: impl Fn() -> Checking,
