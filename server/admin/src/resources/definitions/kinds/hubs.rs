@@ -1,15 +1,17 @@
 //! Hubs and their event handlers.
 
+mod handlers;
+
 use std::sync::Arc;
 
-use rookery_metadata::{Hub, MAX_HUB_HANDLERS};
+use rookery_metadata::Hub;
 use rookery_webpubsub::names::broker_of;
 use serde_json::{Value, json};
 
 use super::text;
+use crate::api::ApiResult;
 use crate::api::rest::fields::{body, required};
 use crate::api::view::View as _;
-use crate::api::{ApiError, ApiResult};
 use crate::resources::definitions::resource::{Edit, Place, Request, Resource};
 use crate::resources::definitions::{Kind, Settings, Spec};
 use crate::resources::hubs::actions::{hub_in, message, sharing_key};
@@ -90,7 +92,7 @@ impl Resource for Hubs {
         }
         if let (Value::Array(old), Some(Value::Array(new))) = (&edit.current["handlers"], edit.body.remove("handlers"))
         {
-            requests.extend(handler_changes(old, &new)?);
+            requests.extend(handlers::changes(old, &new)?);
         }
         let opens = edit.body.get("anonymous") == Some(&Value::Bool(true));
         let position = if opens { requests.len() } else { 0 };
@@ -103,60 +105,5 @@ impl Resource for Hubs {
             settings.remove("broker");
         }
         Ok(None)
-    }
-}
-
-/// The route replaces a handler in its place, or adds it at the end. So one that must move is removed first. A temporary
-/// copy takes its events meanwhile, because a hub without its connect handler would admit clients unchecked.
-fn handler_changes(old: &[Value], new: &[Value]) -> ApiResult<Vec<Request>> {
-    if new.len() > MAX_HUB_HANDLERS {
-        return Err(ApiError::invalid(format!("handlers: a hub has at most {MAX_HUB_HANDLERS}")));
-    }
-    let name = |handler: &Value| handler["name"].as_str().unwrap_or_default().trim().to_ascii_lowercase();
-    let is_in = |all: &[Value], handler: &Value| all.iter().any(|it| name(it) == name(handler));
-    let removal = |handler: &Value| Request::new("removeHubHandler", json!({"handler": name(handler)}));
-    let setting = |handler: &Value| {
-        let mut values = handler.clone();
-        values["handler"] = name(handler).into();
-        Request::new("setHubHandler", values)
-    };
-    let mut spare_names = (0..=old.len() + new.len()).map(|number| format!("moving-{number}"));
-    let spare_name = spare_names.find(|spare| old.iter().chain(new).all(|it| name(it) != *spare)).unwrap_or_default();
-    let mut requests = Vec::new();
-    let mut following = old.iter();
-    for (position, handler) in new.iter().enumerate() {
-        if is_in(&new[..position], handler) {
-            return Err(ApiError::invalid(format!("handlers: {} is defined twice", name(handler))));
-        }
-        match following.find(|it| name(it) == name(handler)) {
-            Some(same) if same == handler => {}
-            None if is_in(old, handler) => {
-                let mut copy = handler.clone();
-                copy["name"] = spare_name.as_str().into();
-                requests.extend([setting(&copy), removal(handler), setting(handler), removal(&copy)]);
-            }
-            _ => requests.push(setting(handler)),
-        }
-    }
-    requests.extend(old.iter().filter(|it| !is_in(new, it)).map(removal));
-    Ok(requests)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_handler_that_moves_down_is_never_missing() {
-        let [auth, other] = ["auth", "moving-0"].map(|name| json!({"name": name, "url": name}));
-        let requests = handler_changes(&[auth.clone(), other.clone()], &[other, auth]).unwrap();
-        let steps = requests.iter().map(|it| (it.route, text(&it.values, "handler"), text(&it.values, "url")));
-        let expected = [
-            ("setHubHandler", "moving-1", "auth"),
-            ("removeHubHandler", "auth", ""),
-            ("setHubHandler", "auth", "auth"),
-            ("removeHubHandler", "moving-1", ""),
-        ];
-        assert_eq!(Vec::from_iter(steps), expected);
     }
 }
