@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_base::ids::CellId;
+use rookery_base::ids::{CellId, NodeId};
 use rookery_base::names::named;
 use rookery_metadata::{BrokerMove, BrokerShards};
+use rookery_query::Replies;
 use rookery_query::transfer::RoomForCopy;
 use tokio::time::sleep;
 
@@ -75,10 +76,14 @@ pub(super) async fn check(admin: &Admin, moving: &BrokerMove) -> Result<i64, NoR
     let mut nodes = Vec::from_iter(view.live_in(cell));
     nodes.retain(|node| shards.iter().any(|shard| view.replicas(*shard).contains(node)));
     let replies = admin.queries.in_home(cell).ask_all(nodes, RoomForCopy { broker: moving.broker, shards }).await;
-    let lags = replies.by_node.into_values().collect::<Result<Vec<_>, String>>().map_err(NoRoom::Full)?;
     // A node may have lost its lease during the query.
-    let view = admin.metadata.view();
-    if let Some(node) = view.live_in(cell).find(|node| replies.silent.contains(node)) {
+    let live = Vec::from_iter(admin.metadata.view().live_in(cell));
+    evaluate(replies, &live)
+}
+
+fn evaluate(replies: Replies<Result<i64, String>>, live: &[NodeId]) -> Result<i64, NoRoom> {
+    let lags = replies.by_node.into_values().collect::<Result<Vec<_>, String>>().map_err(NoRoom::Full)?;
+    if let Some(node) = live.iter().copied().find(|node| replies.silent.contains(node)) {
         return Err(NoRoom::Unknown(format!("node {} has not confirmed that it has room for the broker", named(node))));
     }
     lags.first().copied().ok_or_else(|| NoRoom::Unknown("no node that can serve the broker responds".to_owned()))
@@ -105,6 +110,18 @@ mod tests {
 
     fn silent() -> Result<i64, NoRoom> {
         Err(NoRoom::Unknown("silent".into()))
+    }
+
+    #[test]
+    fn a_silent_node_counts_only_while_it_is_live() {
+        let nodes = [NodeId(1), NodeId(2)];
+        let replies =
+            |first: Result<i64, String>| Replies { by_node: [(nodes[0], first)].into(), silent: [nodes[1]].into() };
+        assert!(matches!(evaluate(replies(Ok(7)), &nodes), Err(NoRoom::Unknown(_))));
+        assert!(matches!(evaluate(replies(Ok(7)), &nodes[..1]), Ok(7)));
+        assert!(matches!(evaluate(replies(Err("full".into())), &nodes), Err(NoRoom::Full(_))));
+        let nobody = Replies { by_node: [].into(), silent: nodes.into() };
+        assert!(matches!(evaluate(nobody, &[]), Err(NoRoom::Unknown(_))));
     }
 
     /// The result and the steps of a copy that takes `duration`, if the checks get these answers.
