@@ -115,6 +115,9 @@ pub enum LinkCommand {
         /// The other broker: a URL such as mqtts://HOST:8883, or BROKER or NAMESPACE/BROKER in this cluster.
         #[arg(long)]
         to: String,
+        /// Queue messages, but do not connect until `rookery link resume`.
+        #[arg(long)]
+        paused: bool,
         #[command(flatten)]
         traffic: Traffic,
         #[command(flatten)]
@@ -161,9 +164,17 @@ pub fn run(api: &Api, command: LinkCommand) -> Result<(), Failure> {
         request_id: request_id.clone(),
     };
     let shown = match command {
-        LinkCommand::Create { which, to, traffic, credentials } => {
-            let message = creation(traffic.added_to(credentials.read(named(which), &to)?))?;
-            call!(api, Links.create(message))?
+        LinkCommand::Create { which, to, paused, traffic, credentials } => {
+            let message = creation(traffic.added_to(credentials.read(named(which), &to)?), paused)?;
+            let link = call!(api, Links.create(message))?;
+            // A node of 0.2.0 skips the fields that it does not know.
+            if paused && link.state != "paused" {
+                return Err(Failure::refused(
+                    "the bridge was created, but not paused: this node runs an earlier release",
+                )
+                .hint("pause it with `rookery link pause`"));
+            }
+            link
         }
         LinkCommand::Update { which, to, traffic, credentials } => {
             let message = traffic.added_to(credentials.read(named(which), &to.unwrap_or_default())?);
@@ -286,7 +297,7 @@ impl Credentials {
     }
 }
 
-fn creation(mut r: UpdateLinkRequest) -> Result<CreateLinkRequest, Failure> {
+fn creation(mut r: UpdateLinkRequest, paused: bool) -> Result<CreateLinkRequest, Failure> {
     // A node of 0.2.0 knows only the fields for a single rule.
     let single = match r.rules.len() {
         0 => return Err(Failure::usage("a bridge needs --filter or --rule")),
@@ -323,7 +334,7 @@ fn creation(mut r: UpdateLinkRequest) -> Result<CreateLinkRequest, Failure> {
         key: r.key,
         alpn: r.alpn,
         no_bridge_bit: r.no_bridge_bit,
-        paused: false,
+        paused,
     })
 }
 

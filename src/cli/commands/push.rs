@@ -144,6 +144,9 @@ pub enum ApiCommand {
         /// The topic filter.
         #[arg(long)]
         filter: String,
+        /// Queue messages, but deliver none until `rookery push resume`.
+        #[arg(long)]
+        paused: bool,
         #[command(flatten)]
         settings: Settings,
     },
@@ -196,10 +199,17 @@ fn call_api(api: &Api, command: ApiCommand) -> Result<(), Failure> {
         request_id: request_id.clone(),
     };
     let shown = match command {
-        ApiCommand::Create { which, filter, settings } => {
+        ApiCommand::Create { which, filter, paused, settings } => {
             let needs_new_node = settings.needs_new_node();
-            let message = creation(named(which), filter, settings.read()?);
-            understood(call!(api, Pushes.create(message))?, needs_new_node)?
+            let message = creation(named(which), filter, paused, settings.read()?);
+            let push = call!(api, Pushes.create(message))?;
+            if paused && push.state != "paused" {
+                return Err(Failure::refused(
+                    "the subscription was created, but not paused: this node runs an earlier release",
+                )
+                .hint("pause it with `rookery push pause`"));
+            }
+            understood(push, needs_new_node)?
         }
         ApiCommand::Update { which, settings } => {
             let needs_new_node = settings.needs_new_node();
@@ -311,6 +321,7 @@ impl Settings {
 fn creation(
     which: PushSubscriptionRequest,
     filter: String,
+    paused: bool,
     r: UpdatePushSubscriptionRequest,
 ) -> CreatePushSubscriptionRequest {
     let PushSubscriptionRequest { namespace, broker, name, request_id } = which;
@@ -338,6 +349,6 @@ fn creation(
         when_full: r.when_full.unwrap_or_default(),
         dead_letter_topic: r.dead_letter_topic.unwrap_or_default(),
         on_outage: r.on_outage.unwrap_or_default(),
-        paused: false,
+        paused,
     }
 }

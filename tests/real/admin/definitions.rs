@@ -86,7 +86,7 @@ async fn a_second_apply_disconnects_nobody_and_a_changed_secret_is_applied() {
 
 #[tokio::test]
 #[ignore = "cluster: a further cluster for definitions"]
-async fn a_new_paused_bridge_does_not_contact_its_server() {
+async fn a_new_paused_bridge_or_subscription_does_not_contact_its_server() {
     let cluster = start(1).await;
     let server = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
     server.set_nonblocking(true).expect("is a socket");
@@ -95,6 +95,13 @@ async fn a_new_paused_bridge_does_not_contact_its_server() {
     write(&cluster, "f.yaml", &of_demo_broker(&[&link]));
     cli(&cluster, "apply f.yaml").await;
     assert_unchanged(&cluster, "f.yaml").await;
+    for create in
+        [format!("link create second --to mqtt://{address}"), format!("push create hook --url http://{address}")]
+    {
+        let line = format!("{create} --namespace demo --broker hello --filter b --paused");
+        assert_eq!(json_of(&cluster, &line).await["state"], "paused");
+    }
+    assert_eq!(cli(&cluster, "audit --output json").await.matches("paused=true").count(), 3);
     assert_eq!(server.accept().expect_err("nobody has connected").kind(), std::io::ErrorKind::WouldBlock);
 }
 

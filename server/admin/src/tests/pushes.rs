@@ -64,6 +64,8 @@ async fn a_subscription_can_be_created_paused() {
     let world = World::with_nodes(&["1"]).await;
     let create = admin::CreatePushSubscriptionRequest { paused: true, ..new("orders") };
     assert_eq!(world.pushes().create(world.ask(create)).await.unwrap().into_inner().state, "paused");
+    let records = world.audit(&world.token, 2, 0).await.unwrap().records;
+    assert_eq!(records[0].details, "name=orders, filter=a/#, attempts=10, paused=true");
 }
 
 #[tokio::test]

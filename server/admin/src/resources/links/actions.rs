@@ -45,6 +45,7 @@ pub async fn create(call: Call, r: CreateLinkRequest) -> ApiResult<admin::Link> 
         let rules = rules::summary(&creation::given_rules(&r));
         it.about_broker(&of)
             .with(format!("name={name}, {rules}, to={}", destination(&given)))
+            .setting("paused", r.paused.then_some(true))
             .naming_other_broker(!r.to_broker.is_empty())
     };
     let caller = call.change(Access::USER, "create link", &r.request_id, about).await?;

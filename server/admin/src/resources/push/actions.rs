@@ -39,7 +39,10 @@ pub async fn create(call: Call, r: admin::CreatePushSubscriptionRequest) -> ApiR
     if matches!(kind, Ok(PushKind::Http)) {
         r.attempts.get_or_insert(ATTEMPTS);
     }
-    let about = |it: &Caller| with_settings(it.about_broker(&of).with(format!("name={name}, filter={filter}")), &r);
+    let about = |it: &Caller| {
+        with_settings(it.about_broker(&of).with(format!("name={name}, filter={filter}")), &r)
+            .setting("paused", paused.then_some(true))
+    };
     let caller = call.change(Access::USER, "create push subscription", &r.request_id, about).await?;
     let broker = caller.broker(&of)?.id;
     let destination = PushDestination { kind: kind?, ..PushDestination::default() };
