@@ -29,6 +29,8 @@ const WINDOW: usize = 1024;
 /// Proposals that may wait in the queue of one stream. More are refused.
 const MAX_QUEUED: usize = BOUNDS.pending + BOUNDS.releasing;
 const _: () = assert!(WINDOW * 2 < PROPOSAL_QUEUE);
+/// How often a busy stream looks up the round trip to the farthest node.
+const ROUND_TRIP_EVERY: Duration = Duration::from_secs(1);
 
 /// Called once with the answer to a proposal, unless the node stops before. Must not block.
 pub(super) type Waiter = Box<dyn FnOnce(Answer) + Send>;
@@ -281,6 +283,7 @@ impl ShardStream {
     /// Runs for ever.
     async fn run(self: Arc<Self>) {
         let (mut in_flight, mut round) = (InFlight::new(), Round::default());
+        let mut round_trip_due = self.context.clock.now();
         loop {
             let now = self.context.clock.now();
             let next = self.state.lock().next(now, |key| self.context.limits(key));
@@ -292,8 +295,11 @@ impl ShardStream {
                         round = batch.round;
                     }
                     self.propose(batch, &in_flight);
-                    let round_trip = self.context.longest_round_trip();
-                    self.state.lock().set_round_trip(round_trip);
+                    if now >= round_trip_due {
+                        round_trip_due = now + ROUND_TRIP_EVERY;
+                        let round_trip = self.context.longest_round_trip();
+                        self.state.lock().set_round_trip(round_trip);
+                    }
                     continue;
                 }
                 Next::AwaitFlush => {
