@@ -21,6 +21,22 @@ pub enum Addressees {
     Sessions(Vec<SessionName>),
 }
 
+/// What a trace shows for a delivery: the step and its reason.
+#[cold]
+#[inline(never)]
+fn traced_step(result: &Result<Delivery, Skipped>, limit: Option<MemoryLimit>) -> Option<(&'static str, &'static str)> {
+    Some(match result {
+        Ok(Delivery::Written) => ("sent", ""),
+        Ok(Delivery::Queued) => ("queued", "behind messages that the client has yet to acknowledge"),
+        Ok(Delivery::Dropped(why)) => ("dropped", DropReason::Subscriber(*why).label()),
+        Err(Skipped::MemoryLimit) => ("dropped", limit.map_or("", |limit| limit.drop_reason().label())),
+        Err(Skipped::Gone) => ("dropped", "the client has disconnected"),
+        Err(Skipped::Forbidden) => ("dropped", "the client may not receive this topic"),
+        // Its shard says what becomes of the message.
+        Err(Skipped::Fed) => return None,
+    })
+}
+
 impl Core {
     /// Delivers a message to `to`. If a client cannot take it, the message is dropped and counted (R8).
     /// `publisher`: the client that published the message here.
@@ -47,22 +63,16 @@ impl Core {
             } else {
                 Err(Skipped::MemoryLimit)
             };
-            written += usize::from(result == Ok(Delivery::Written));
-            if self.traces.are_on() {
-                let (step, why) = match &result {
-                    Ok(Delivery::Written) => ("sent", ""),
-                    Ok(Delivery::Queued) => ("queued", "behind messages that the client has yet to acknowledge"),
-                    Ok(Delivery::Dropped(why)) => ("dropped", DropReason::Subscriber(*why).label()),
-                    Err(Skipped::MemoryLimit) => ("dropped", limit.map_or("", |limit| limit.drop_reason().label())),
-                    Err(Skipped::Gone) => ("dropped", "the client has disconnected"),
-                    // Its shard says what becomes of the message.
-                    Err(Skipped::Forbidden) => ("dropped", "the client may not receive this topic"),
-                    Err(Skipped::Fed) => continue,
-                };
+            if self.traces.are_on()
+                && let Some((step, why)) = traced_step(&result, limit)
+            {
                 self.note_delivery(tenant, receiver.conn, (message.topic, message.dedup_key.value()), step, why);
             }
             match result {
-                Ok(Delivery::Written) => delivered += 1,
+                Ok(Delivery::Written) => {
+                    delivered += 1;
+                    written += 1;
+                }
                 Ok(Delivery::Queued) => {
                     delivered += 1;
                     let session = self.clients.served(receiver.conn).map(|it| it.session());

@@ -105,13 +105,18 @@ impl Core {
         {
             return self.refuse_publish(now, key, &publish, topic, why);
         }
+        let tenant = client.tenant();
         // A link keeps its copy, so it can wait instead of overflowing a queue.
-        let (tenant, can_wait) = (client.tenant(), client.session().is_link() && publish.qos != QoS::AtMostOnce);
-        if can_wait && self.has_slow_queue(tenant, topic) {
-            self.clients.block(key, FOR_TICK);
-            return Ok(Taken::NotYet);
-        }
-        let Some(client) = self.clients.active(key) else { return Ok(Taken::Yes) };
+        let client = if publish.qos != QoS::AtMostOnce && client.session().is_link() {
+            if self.has_slow_queue(tenant, topic) {
+                self.clients.block(key, FOR_TICK);
+                return Ok(Taken::NotYet);
+            }
+            let Some(client) = self.clients.active(key) else { return Ok(Taken::Yes) };
+            client
+        } else {
+            client
+        };
         let asks = match &client.settings().hook {
             Some(hook) => hook.selects(topic) && !topic.starts_with(LINK_NOTES),
             // The hook was removed, and may yet decide about the client's earlier messages. They must come first.

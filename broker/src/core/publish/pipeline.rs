@@ -207,10 +207,11 @@ impl Core {
         if plan.replica_routes.as_ref().is_some_and(ReplicaRoutes::suffice) && self.is_behind_store() {
             return Err(Obstacle::Wait(Blocked::Store));
         }
-        if !plan.shards().is_empty() && message.path_qos() != QoS::AtMostOnce {
+        let is_queued = !plan.shards().is_empty();
+        if is_queued && message.path_qos() != QoS::AtMostOnce {
             self.check_shards(now, origin, &plan, message)?;
         }
-        if plan.may_be_forwarded() || !plan.shards().is_empty() {
+        if is_queued || plan.may_be_forwarded() {
             self.check_routes(now, origin, &plan, message)?;
             self.check_gates(now, origin, &plan, message)?;
         }
@@ -282,18 +283,21 @@ impl Core {
         if let Some(publish) = origin.session.zip(origin.packet_id).filter(|_| message.qos == QoS::ExactlyOnce) {
             message.handshake = self.begin_handshake(publish, plan.routes().iter().chain(plan.shards()).copied());
         }
-        self.deliver(now, tenant, &receivers, origin.session, message);
+        if !receivers.is_empty() {
+            self.deliver(now, tenant, &receivers, origin.session, message);
+        }
         self.deliver_to_members(now, tenant, members, message);
+        let (is_forwarded, is_queued) = (plan.may_be_forwarded(), !plan.shards().is_empty());
         let mut waiting = 0;
-        if plan.may_be_forwarded() {
+        if is_forwarded {
             waiting += self.forward(now, origin.source, tenant, plan, message, retained.as_ref());
         }
-        if !plan.shards().is_empty() {
+        if is_queued {
             let traced = self.traces.are_on().then(|| message.dedup_key.value());
             waiting +=
                 self.append(now, origin, plan, message, Marks { time: retained.as_ref().map(|it| it.time.0), traced });
         }
-        if plan.may_be_forwarded() || !plan.shards().is_empty() {
+        if is_forwarded || is_queued {
             self.count_at_gates(now, origin, plan, message);
         }
         if self.traces.are_on() {
@@ -302,8 +306,7 @@ impl Core {
         if self.samplers.are_on() {
             self.sample_publish(broker, origin.session, origin.traced.as_deref(), message);
         }
-        let nobody =
-            matches.receivers.is_empty() && matches.routes.is_empty() && plan.shards().is_empty() && members.is_empty();
+        let nobody = matches.receivers.is_empty() && matches.routes.is_empty() && !is_queued && members.is_empty();
         let awaited = retained.filter(|_| message.qos != QoS::AtMostOnce);
         Ok(Published {
             reason: if nobody { ReasonCode::NO_MATCHING_SUBSCRIBERS } else { ReasonCode::SUCCESS },

@@ -306,7 +306,7 @@ pub fn publish_len(
 /// # Errors
 /// A topic of more than 65,535 bytes, a packet too large for the encoding, or fields that contradict each other.
 /// Nothing was written then.
-#[inline]
+#[inline(always)]
 pub fn encode_publish(
     out: &mut BytesMut,
     version: Version,

@@ -1,5 +1,6 @@
 //! The standard's data types (1.5), read and written.
 
+use ascii::AsciiStr;
 use bytes::{BufMut, BytesMut};
 
 use super::{DecodeError, EncodeError, MAX_REMAINING, PacketId};
@@ -77,11 +78,12 @@ impl<'a> Reader<'a> {
         let mut after = *self;
         let bytes = after.binary()?;
         // Both wildcards and U+0000 come before the comma, and few topics have any character that does.
+        // For a short string, checking for ASCII is several times as fast as checking for UTF-8.
         if bytes.iter().fold(u8::MAX, |least, byte| least.min(*byte)) >= b','
-            && let Ok(topic) = std::str::from_utf8(bytes)
+            && let Ok(topic) = AsciiStr::from_ascii(bytes)
         {
             *self = after;
-            return Ok((topic, false));
+            return Ok((topic.as_str(), false));
         }
         self.text().map(|topic| (topic, topic.contains(['+', '#'])))
     }
