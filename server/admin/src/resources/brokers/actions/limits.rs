@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::RangeInclusive;
+use std::sync::LazyLock;
 
 use rookery_base::limits::{
     MAX_PACKET_BYTES, RETAINED_BYTES, RETAINED_MESSAGES, USUAL_SESSION_FILTER_BYTES, USUAL_SESSIONS,
@@ -19,11 +20,12 @@ pub type Limits = Vec<(String, u64)>;
 /// # Errors
 /// A name is unknown, or a value does not fit its limit.
 pub fn parse(texts: &HashMap<String, String>) -> ApiResult<Limits> {
-    let known: BTreeMap<&str, LimitEntry> = BrokerLimits::default().entries().into_iter().map(|l| (l.key, l)).collect();
+    static KNOWN: LazyLock<BTreeMap<&str, LimitEntry>> =
+        LazyLock::new(|| BrokerLimits::default().entries().into_iter().map(|l| (l.key, l)).collect());
     let mut limits = Vec::new();
     for (key, text) in texts {
-        let Some(limit) = known.get(canonical_name(key).as_str()) else {
-            let names: Vec<_> = known.keys().copied().collect();
+        let Some(limit) = KNOWN.get(canonical_name(key).as_str()) else {
+            let names: Vec<_> = KNOWN.keys().copied().collect();
             return Err(ApiError::invalid(format!("there is no limit {key:?}, only {}", names.join(", "))));
         };
         limits.push((limit.key.to_owned(), value(limit, text.trim())?));
