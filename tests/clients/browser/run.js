@@ -10,7 +10,7 @@ const { chromium } = require("playwright-core");
 const watch = require("./watch.cjs");
 
 const { MQTT_URL, MQTT_TOKEN, MQTT_TOPIC } = process.env;
-const CHROMIUM = process.env.CHROMIUM ?? "/usr/bin/chromium";
+const CHROMIUM = process.env.CHROMIUM ?? "/usr/bin/chromium-headless-shell";
 
 // Chromium accepts no file with certificate authorities. It gets the key of this server, which Node has checked against
 // NODE_EXTRA_CA_CERTS.

@@ -10,7 +10,7 @@ import { promisify } from "node:util";
 
 // Unlike `import`, it looks in NODE_PATH.
 const require = createRequire(import.meta.url);
-const { PROGRAM, DEV_DIR, TRUSTED_CERTIFICATE, CHROMIUM = "/usr/bin/chromium" } = process.env;
+const { PROGRAM, DEV_DIR, TRUSTED_CERTIFICATE, CHROMIUM = "/usr/bin/chromium-headless-shell" } = process.env;
 const DEADLINE_MS = 40_000;
 
 export const info = JSON.parse(readFileSync(`${DEV_DIR}/dev.json`, "utf8"));
