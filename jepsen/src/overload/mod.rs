@@ -168,7 +168,11 @@ impl Experiment<'_> {
             }
         }
         self.peak.notify_one();
-        measure(Pace::PerSecond(HIGHEST * capacity), self.hold).await;
+        let useful = measure(Pace::PerSecond(HIGHEST * capacity), self.hold).await;
+        // One slow level can end the doublings early. Then this level offered much less than it should.
+        if capacity < KEEPS_UP * useful {
+            measure(Pace::PerSecond(HIGHEST * useful), self.hold).await;
+        }
     }
 
     /// Measures how soon the latency is as usual, and then lifts the throttle.
