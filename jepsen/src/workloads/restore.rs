@@ -72,7 +72,9 @@ impl Tenant {
         self.retained.push(message);
 
         let file = cluster.equipment.scratch.join(format!("{}.backup", env.history.number()));
-        let call = until("back up a broker", async || back_up(env, cluster, &file).await).await?;
+        let backup = until("back up a broker", async || back_up(env, cluster, &file).await);
+        // A backup can outlast a lease, and the history must show when the node closed the connection.
+        let call = self.publisher.serve_during(backup).await?;
         // The restore must undo this.
         self.publish(env, || topic.clone(), true).await;
         self.publisher.disconnect().await;
