@@ -15,6 +15,9 @@ pub(super) fn changes(old: &[Value], new: &[Value]) -> ApiResult<Vec<Request>> {
         return Err(ApiError::invalid(format!("handlers: a hub has at most {MAX_HUB_HANDLERS}")));
     }
     let mut plan = Plan { current: old.to_vec(), wanted: new, requests: Vec::new() };
+    for handler in old {
+        plan.keep_old_events(handler);
+    }
     let mut following = old.iter();
     for (position, handler) in new.iter().enumerate() {
         let name = name_of(handler);
@@ -77,6 +80,23 @@ impl Plan<'_> {
         }
         let mut names = (0..2 * MAX_HUB_HANDLERS).map(|number| format!("moving-{number}"));
         names.find(|name| !has(&self.current, name) && !has(self.wanted, name))
+    }
+
+    /// If the events of `old` change and there is room, a temporary copy gets them until all new handlers are in place.
+    fn keep_old_events(&mut self, old: &Value) {
+        const FIELDS: [&str; 2] = ["system_events", "user_events"];
+        let Some(new) = self.wanted.iter().find(|it| name_of(it) == name_of(old)) else { return };
+        let mut copy = old.clone();
+        // `hand_over_connect` decides who gets this event.
+        if let Some(Value::Array(events)) = copy.get_mut("system_events") {
+            events.retain(|it| it != "connect");
+        }
+        if FIELDS.iter().any(|field| old[field] != new[field])
+            && FIELDS.iter().any(|field| copy[field].as_array().is_some_and(|events| !events.is_empty()))
+            && let Some(spare) = self.spare_name()
+        {
+            self.set(&spare, &copy);
+        }
     }
 
     /// Adds a handler, or moves it to the end. If there is room, a temporary copy gets its events while it moves.
@@ -153,6 +173,7 @@ mod tests {
     fn play(old: &[Value], new: &[Value], check: impl Fn(&[Value])) {
         let mut hub = old.to_vec();
         for Request { route, mut values } in changes(old, new).unwrap() {
+            assert!(!values.values().any(Value::is_null), "{values:?}");
             let name = values.remove("handler").unwrap();
             let position = hub.iter().position(|it| it["name"] == name);
             if route == "removeHubHandler" {
@@ -190,6 +211,35 @@ mod tests {
                 let allowed = [url(old), url(new)];
                 play(old, new, |hub| {
                     assert!(allowed.contains(&None) || allowed.contains(&url(hub)), "from {old:?} to {new:?}");
+                });
+            }
+        }
+    }
+
+    #[test]
+    fn an_event_that_changes_its_handler_always_has_one_if_the_hub_has_room() {
+        const EVENTS: [(&str, &str); 3] =
+            [("system_events", "connect"), ("system_events", "disconnected"), ("user_events", "chat")];
+        let mut lists = Vec::new();
+        for names in [["a", "b"], ["b", "a"], ["c", "a"]] {
+            // Each bit chooses the handler of one event.
+            for owners in 0..1 << EVENTS.len() {
+                let mut list = names.map(|name| json!({"name": name, "url": name}));
+                for (bit, (field, event)) in EVENTS.into_iter().enumerate() {
+                    let owner = list[(owners >> bit) & 1].as_object_mut().unwrap();
+                    owner.entry(field).or_insert_with(|| json!([])).as_array_mut().unwrap().push(event.into());
+                }
+                lists.push(list);
+            }
+        }
+        for old in &lists {
+            for new in &lists {
+                play(old, new, |hub| {
+                    for (field, event) in EVENTS {
+                        let is_handled =
+                            hub.iter().any(|it| it[field].as_array().is_some_and(|all| all.contains(&event.into())));
+                        assert!(is_handled, "{event}, from {old:?} to {new:?}");
+                    }
                 });
             }
         }
