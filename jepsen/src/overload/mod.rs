@@ -8,6 +8,7 @@ mod connection;
 mod demand;
 mod devices;
 mod floods;
+mod ramp;
 mod scale;
 mod tls;
 
@@ -20,7 +21,7 @@ use clap::ValueEnum;
 use futures_util::stream::{self, FuturesUnordered};
 use futures_util::{StreamExt, TryStreamExt};
 use rookery_check::history::Time;
-use rookery_check::history::overload::{HIGHEST, Measurement};
+use rookery_check::history::overload::Measurement;
 use tokio::sync::Notify;
 use tokio::task::unconstrained;
 use tokio::time::{sleep, timeout};
@@ -28,6 +29,7 @@ use tokio::time::{sleep, timeout};
 pub use self::connection::Target;
 use self::demand::{Demand, Pace};
 use self::floods::Request;
+use self::ramp::Ramp;
 pub use self::scale::Scale;
 pub use self::tls::Tls;
 use crate::cluster::until;
@@ -40,10 +42,6 @@ pub const HOLD: Duration = Duration::from_secs(20);
 const CALIBRATION: Duration = Duration::from_secs(8);
 /// The same on slow disks, and the warm-up there. A broker defers some writes, so a short level would measure a burst.
 const DISK_CALIBRATION: Duration = Duration::from_secs(20);
-/// Batching makes the capacity grow with the load. So the load is doubled, at most so often, while the broker does this
-/// share of it.
-const DOUBLINGS: usize = 6;
-const KEEPS_UP: f64 = 0.75;
 /// How long a patient client waits for an answer.
 const PATIENT: Duration = Duration::from_secs(30);
 /// How many clients prepare a load at the same time.
@@ -147,7 +145,7 @@ impl Experiment<'_> {
         Some(began.elapsed())
     }
 
-    /// Measures the capacity with so many operations in flight, and then offers multiples of the best result so far.
+    /// Measures the capacity with so many operations in flight, and then offers the loads that [`Ramp`] chooses.
     async fn ramp(&self, demand: &Demand, in_flight: usize) {
         let measure = async |pace, time| {
             let level = demand.measure(pace, time).await;
@@ -159,19 +157,13 @@ impl Experiment<'_> {
             time = DISK_CALIBRATION;
             demand.measure(Pace::InFlight(in_flight), time).await;
         }
-        let mut capacity = measure(Pace::InFlight(in_flight), time).await.max(1.0);
-        for _ in 0..DOUBLINGS {
-            let offered = 2.0 * capacity;
-            capacity = capacity.max(measure(Pace::PerSecond(offered), time).await);
-            if capacity < KEEPS_UP * offered {
-                break;
-            }
+        let mut ramp = Ramp::new(measure(Pace::InFlight(in_flight), time).await);
+        while let Some(offered) = ramp.next_doubling() {
+            ramp.measured(measure(Pace::PerSecond(offered), time).await);
         }
         self.peak.notify_one();
-        let useful = measure(Pace::PerSecond(HIGHEST * capacity), self.hold).await;
-        // One slow level can end the doublings early. Then this level offered much less than it should.
-        if capacity < KEEPS_UP * useful {
-            measure(Pace::PerSecond(HIGHEST * useful), self.hold).await;
+        while let Some(offered) = ramp.next_highest() {
+            ramp.measured(measure(Pace::PerSecond(offered), self.hold).await);
         }
     }
 

@@ -33,7 +33,7 @@ pub struct SweepOptions {
 
 #[derive(Args)]
 pub struct OverloadOptions {
-    /// The loads, with commas. Each takes about a minute
+    /// The loads, with commas. Each takes a minute or two
     #[arg(value_delimiter = ',', default_value = "connects,storm,subscribes,queued,retained,bulk,readers")]
     loads: Vec<Load>,
     /// The number of nodes
