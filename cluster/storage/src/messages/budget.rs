@@ -13,12 +13,15 @@ pub struct Budget {
     used: AtomicUsize,
     /// Shards that use some.
     users: AtomicUsize,
+    /// Shards that have asked for a file, and wait for it.
+    freeing: AtomicUsize,
 }
 
 impl Budget {
     /// A budget of so many bytes.
     pub fn new(bytes: usize) -> Arc<Self> {
-        Arc::new(Self { bytes, used: AtomicUsize::new(0), users: AtomicUsize::new(0) })
+        let (used, users, freeing) = Default::default();
+        Arc::new(Self { bytes, used, users, freeing })
     }
 
     /// Bytes in use.
@@ -32,11 +35,13 @@ impl Budget {
 pub(super) struct Share {
     budget: Arc<Budget>,
     used: usize,
+    /// Whether it counts in `Budget::freeing`.
+    is_freeing: bool,
 }
 
 impl Share {
     pub(super) fn new(budget: Arc<Budget>) -> Self {
-        Self { budget, used: 0 }
+        Self { budget, used: 0, is_freeing: false }
     }
 
     pub(super) fn set(&mut self, used: usize) {
@@ -47,8 +52,20 @@ impl Share {
     }
 
     /// Whether the shard should write a file soon.
+    ///
+    /// Shards fill up at the same rate. If all wrote their files at once, commits would lack CPU time and disk for seconds.
+    /// So while another shard writes, this one waits until the budget is exceeded by half.
     pub(super) fn is_large(&self) -> bool {
-        self.exceeds(SHARD_BYTES / 2, self.budget.bytes)
+        let is_behind_another = !self.is_freeing && self.budget.freeing.load(Ordering::Relaxed) > 0;
+        let slack = if is_behind_another { self.budget.bytes / 2 } else { 0 };
+        self.exceeds(SHARD_BYTES / 2, self.budget.bytes + slack)
+    }
+
+    /// Notes whether the shard waits for a snapshot or a flush to free its memory. Returns whether it did before.
+    pub(super) fn set_freeing(&mut self, is_freeing: bool) -> bool {
+        let before = std::mem::replace(&mut self.is_freeing, is_freeing);
+        self.budget.freeing.fetch_add(usize::from(is_freeing).wrapping_sub(before.into()), Ordering::Relaxed);
+        before
     }
 
     /// Whether the shard must write a file before it applies more.
@@ -66,6 +83,7 @@ impl Share {
 impl Drop for Share {
     fn drop(&mut self) {
         self.set(0);
+        self.set_freeing(false);
     }
 }
 
@@ -85,5 +103,19 @@ mod tests {
         assert_eq!((large.is_full(), small.is_full()), (true, false));
         drop(large);
         assert_eq!(budget.used(), 20);
+    }
+
+    #[test]
+    fn shards_that_fill_up_together_write_their_files_one_by_one() {
+        let budget = Budget::new(100);
+        let [mut first, mut second, mut third] = [(); 3].map(|()| Share::new(budget.clone()));
+        [&mut first, &mut second, &mut third].into_iter().for_each(|share| share.set(40));
+        assert!(second.is_large() && !first.set_freeing(true));
+        assert_eq!((first.is_large(), second.is_large()), (true, false));
+        second.set(71);
+        assert!(second.is_large(), "the first one takes too long");
+        second.set(70);
+        drop(first);
+        assert!(second.is_large(), "the first one has left");
     }
 }

@@ -69,8 +69,6 @@ struct State {
     changes: Changes,
     /// Whether a damaged file was set aside since a snapshot was saved.
     has_lost: bool,
-    /// Whether the store waits for a snapshot or a flush to free its memory.
-    has_asked: bool,
 }
 
 impl State {
@@ -114,7 +112,6 @@ impl MessageStore {
             revision: 0,
             changes: Changes::default(),
             has_lost: false,
-            has_asked: false,
         };
         let (flushing, rewriting, snapshot_due, flush_due, upkeep_due) = Default::default();
         Ok(Self { group, folder, state: Mutex::new(state), flushing, rewriting, snapshot_due, flush_due, upkeep_due })
@@ -126,7 +123,7 @@ impl MessageStore {
         let was_empty = state.is_empty();
         bodies.into_iter().for_each(|(body, messages)| state.recent.add(body, messages));
         state.count_memory();
-        if state.share.is_large() && !std::mem::replace(&mut state.has_asked, true) {
+        if state.share.is_large() && !state.share.set_freeing(true) {
             self.ask_for_memory(&state);
         }
         if was_empty {
@@ -170,7 +167,7 @@ impl MessageStore {
             state.count_memory();
         }
         if snapshot.is_none() {
-            self.state.lock().has_asked = false;
+            self.state.lock().share.set_freeing(false);
         }
         Ok(())
     }
@@ -179,8 +176,8 @@ impl MessageStore {
     /// would need that again after a crash.
     pub fn saved(&self, retention: Retention, snapshot_bytes: usize) {
         let mut state = self.state.lock();
-        (state.retention, state.revision, state.has_asked) = (Arc::new(retention), state.revision + 1, false);
-        state.has_lost = false;
+        (state.retention, state.revision, state.has_lost) = (Arc::new(retention), state.revision + 1, false);
+        state.share.set_freeing(false);
         state.changes.snapshot_saved(snapshot_bytes);
         if state.is_empty() && !state.retention.needed.is_empty() {
             self.upkeep_due.notify_one();

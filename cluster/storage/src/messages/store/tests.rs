@@ -182,6 +182,23 @@ fn a_large_shard_frees_memory_without_a_snapshot_also_after_a_full_disk() {
 }
 
 #[test]
+fn shards_take_turns_at_freeing_memory_and_one_that_leaves_gives_up_its_turn() {
+    let budget = Budget::new(100_000);
+    let open = |group| MessageStore::open(Arc::new(MemDisk::new(1)), Path::new(DIR), GroupId(group), budget.clone());
+    let [first, second] = [3, 4].map(|group| open(group).unwrap());
+    let is_asked_after = |store: &MessageStore, model: &mut Model, bytes| {
+        model.publish(store, [1], bytes);
+        store.snapshot_due.notified().now_or_never().is_some()
+    };
+    let [mut of_first, mut of_second] = [(); 2].map(|()| Model::default());
+    assert!(!is_asked_after(&second, &mut of_second, 60_000));
+    assert!(is_asked_after(&first, &mut of_first, 60_000));
+    assert!(!is_asked_after(&second, &mut of_second, 1000));
+    first.clear().unwrap();
+    assert!(is_asked_after(&second, &mut of_second, 50_000));
+}
+
+#[test]
 fn only_the_gaps_between_overlapping_files_are_missing() {
     let store = open(&MemDisk::new(1));
     for positions in [8..9, 0..5, 1..3, 5..6] {

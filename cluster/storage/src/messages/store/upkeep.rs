@@ -117,6 +117,7 @@ impl MessageStore {
             (state.recent, state.sealed, state.revision) = (Recent::default(), Vec::new(), state.revision + 1);
             state.retention = Arc::default();
             state.count_memory();
+            state.share.set_freeing(false);
             std::mem::take(&mut state.files)
         };
         files.keys().try_for_each(|number| self.folder.remove(*number))?;
@@ -164,8 +165,9 @@ impl MessageStore {
 
     /// Asks for a snapshot or a flush if the store has more than its share of the node's memory. Returns whether it has.
     pub fn free_memory(&self) -> bool {
-        let state = self.state.lock();
+        let mut state = self.state.lock();
         let is_large = state.share.is_large();
+        state.share.set_freeing(is_large);
         if is_large {
             self.ask_for_memory(&state);
         }
