@@ -10,8 +10,16 @@ use rustix::time::{ClockId, clock_gettime};
 /// A process that has used less CPU time than this between two calls is idle.
 const BUSY: Duration = Duration::from_millis(40);
 
-/// For each thread ID, how long the thread has run or waited for a CPU.
-pub type ThreadTimes = BTreeMap<u32, Duration>;
+/// By thread ID.
+pub type ThreadTimes = BTreeMap<u32, ThreadTime>;
+
+/// What is known of one thread.
+#[derive(Debug)]
+pub struct ThreadTime {
+    name: String,
+    /// How long it has run or waited for a CPU.
+    wanted: Duration,
+}
 
 /// Reads the times, unless the process has been idle since it had used `cpu_time`. Brings `cpu_time` up to date.
 pub fn read_if_busy(cpu_time: &mut Duration) -> ThreadTimes {
@@ -20,31 +28,55 @@ pub fn read_if_busy(cpu_time: &mut Duration) -> ThreadTimes {
         return ThreadTimes::new();
     }
     let read = |thread: fs::DirEntry| {
-        let time = parse(&fs::read_to_string(thread.path().join("schedstat")).ok()?)?;
-        Some((thread.file_name().to_str()?.parse().ok()?, time))
+        let file = |name| fs::read_to_string(thread.path().join(name)).ok();
+        Some((thread.file_name().to_str()?.parse().ok()?, parse(&file("comm")?, &file("schedstat")?)?))
     };
     fs::read_dir("/proc/self/task").into_iter().flatten().flatten().filter_map(read).collect()
 }
 
-/// The file has the nanoseconds on a CPU, those in the queue, and the number of time slices.
-fn parse(schedstat: &str) -> Option<Duration> {
-    schedstat.split_whitespace().take(2).map(|nanos| nanos.parse().ok().map(Duration::from_nanos)).sum()
+/// `schedstat` has the nanoseconds on a CPU, those in the queue, and the number of time slices.
+fn parse(comm: &str, schedstat: &str) -> Option<ThreadTime> {
+    let times = schedstat.split_whitespace().take(2).map(|nanos| nanos.parse().ok().map(Duration::from_nanos));
+    Some(ThreadTime { name: comm.trim_end().to_owned(), wanted: times.sum::<Option<_>>()? })
 }
 
 /// The most time that one thread has wanted between two readings.
-pub fn busiest(before: &ThreadTimes, now: &ThreadTimes) -> Duration {
-    now.iter().filter_map(|(thread, time)| time.checked_sub(*before.get(thread)?)).max().unwrap_or_default()
+///
+/// The threads named `pool` count as `size` threads. Whenever one of them blocks, another takes over its tasks, so no single
+/// one shows how busy the pool is.
+pub fn busiest(before: &ThreadTimes, now: &ThreadTimes, (pool, size): (&str, u32)) -> Duration {
+    let (mut most, mut of_pool) = (Duration::ZERO, Duration::ZERO);
+    for (id, thread) in now.iter().filter(|_| !before.is_empty()) {
+        let wanted = thread.wanted.saturating_sub(before.get(id).map_or(Duration::ZERO, |it| it.wanted));
+        most = most.max(wanted);
+        if thread.name == pool {
+            of_pool += wanted;
+        }
+    }
+    most.max(of_pool / size.max(1))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn times(all: &[(u32, &str, &str)]) -> ThreadTimes {
+        all.iter().map(|(id, comm, schedstat)| (*id, parse(comm, schedstat).unwrap())).collect()
+    }
+
     #[test]
-    fn waiting_for_a_cpu_counts_and_a_new_thread_does_not() {
-        let times = |all: &[(u32, &str)]| ThreadTimes::from_iter(all.iter().map(|(id, it)| (*id, parse(it).unwrap())));
-        let before = times(&[(1, "100 50 3\n"), (2, "900 0 1\n")]);
-        let now = times(&[(1, "110 450 4\n"), (2, "1200 0 2\n"), (3, "5000 0 1\n")]);
-        assert_eq!(busiest(&before, &now), Duration::from_nanos(410));
+    fn waiting_for_a_cpu_counts_and_the_first_reading_does_not() {
+        let before = times(&[(1, "a\n", "100 50 3\n"), (2, "a\n", "900 0 1\n")]);
+        let now = times(&[(1, "a\n", "110 450 4\n"), (2, "a\n", "1200 0 2\n")]);
+        assert_eq!(busiest(&before, &now, ("pool", 1)), Duration::from_nanos(410));
+        assert_eq!(busiest(&ThreadTimes::new(), &now, ("pool", 1)), Duration::ZERO);
+    }
+
+    #[test]
+    fn threads_that_relieve_each_other_count_together() {
+        let before = times(&[(1, "pool\n", "100 0 1\n"), (2, "pool\n", "0 0 1\n")]);
+        let now = times(&[(1, "pool\n", "400 0 2\n"), (2, "pool\n", "300 0 2\n"), (3, "pool\n", "200 0 1\n")]);
+        let busiest = [1, 2, 4].map(|size| busiest(&before, &now, ("pool", size)).as_nanos());
+        assert_eq!(busiest, [800, 400, 300]);
     }
 }

@@ -20,8 +20,14 @@ use super::cells::Cells;
 /// The time over which the use of CPU and disk is measured.
 const MEASURE_EVERY: Duration = Duration::from_secs(2);
 
-/// Runs for ever.
-pub async fn watch(admin: Arc<Admin>, host: Arc<dyn Host>, disk: PacedDisk, is_saturated: Arc<AtomicBool>) {
+/// Runs for ever. `shard_threads`: their name and number.
+pub async fn watch(
+    admin: Arc<Admin>,
+    host: Arc<dyn Host>,
+    shard_threads: (&str, u32),
+    disk: PacedDisk,
+    is_saturated: Arc<AtomicBool>,
+) {
     let clock = host.clock();
     let (mut cpu_time, mut threads) = (Duration::ZERO, ThreadTimes::new());
     loop {
@@ -33,12 +39,12 @@ pub async fn watch(admin: Arc<Admin>, host: Arc<dyn Host>, disk: PacedDisk, is_s
         admin.gauges.set_cpu(cpu_time.saturating_sub(cpu_before), elapsed);
         let percent = |busy: Duration| (100.0 * busy.div_duration_f64(elapsed).min(1.0)) as u32;
         let load = Load {
-            cpu_percent: percent(thread_times::busiest(&threads_before, &threads)),
+            cpu_percent: percent(thread_times::busiest(&threads_before, &threads, shard_threads)),
             disk_percent: percent(disk.busy_time().saturating_sub(disk_before)),
             overload: overload(backlog(&admin.cells)),
             shortages: shortages(&admin.cells),
         };
-        is_saturated.store(load.bottleneck().is_some(), Ordering::Relaxed);
+        is_saturated.store(load.bottleneck().is_some() || load.overload.is_some(), Ordering::Relaxed);
         admin.links.set_load(load);
     }
 }

@@ -86,7 +86,7 @@ impl Node {
             CertificateFiles::load(&config.listeners, clock.wall()).map_err(NodeError::Certificate)?;
         let data_threads = host.threads("data", 1).map_err(NodeError::Threads)?;
         let handshake_threads = host.threads("handshakes", HANDSHAKE_THREADS).map_err(NodeError::Threads)?;
-        let shard_threads = host.threads("shards", shard_threads(config)).map_err(NodeError::Threads)?;
+        let shard_threads = host.threads(SHARD_THREADS, shard_thread_count(config)).map_err(NodeError::Threads)?;
         let threads = PeerThreads { data: data_threads.handle(), shards: shard_threads.handle() };
         let peers = TlsPeerChannels::new(host.net(), tls.clone(), clock.clone(), threads.clone());
         for (node, address) in files.peers.iter().filter(|(node, _)| **node != files.node) {
@@ -293,7 +293,8 @@ impl Node {
         tasks.spawn(history::record(admin.clone()));
         tasks.spawn(usage::record(admin.clone()));
         tasks.spawn(sys_totals::collect(admin.clone()));
-        tasks.spawn(load::watch(admin.clone(), host.clone(), stores.paced.clone(), stores.is_saturated.clone()));
+        let (shards, is_saturated) = ((SHARD_THREADS, shard_thread_count(config) as u32), stores.is_saturated.clone());
+        tasks.spawn(load::watch(admin.clone(), host.clone(), shards, stores.paced.clone(), is_saturated));
         tasks.spawn(recovery::follow(files.node, metadata.clone(), groups.clone()));
         keep_certificate(&mut tasks, config, tls.clone(), &authority);
         tasks.spawn(latency_warning::watch(files.node, metadata.clone(), peers.distances()));
@@ -336,8 +337,11 @@ impl Node {
     }
 }
 
+/// The name of the threads for the shards.
+const SHARD_THREADS: &str = "shards";
+
 /// Threads for the shards and their claims: one for every two workers.
-fn shard_threads(config: &Config) -> usize {
+fn shard_thread_count(config: &Config) -> usize {
     config.node.workers.div_ceil(2).clamp(1, MOST_SHARD_THREADS)
 }
 
