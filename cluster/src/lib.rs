@@ -2,6 +2,7 @@
 
 pub mod backup;
 pub mod claims;
+mod commit_limits;
 pub mod control;
 pub mod feeds;
 pub mod filter_table;

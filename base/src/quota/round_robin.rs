@@ -29,6 +29,11 @@ impl<K: Copy + Ord, T> RoundRobin<K, T> {
         self.len == 0
     }
 
+    /// Whether an item of the tenant waits.
+    pub fn has_items(&self, tenant: K) -> bool {
+        self.queues.contains_key(&tenant)
+    }
+
     /// Adds an item behind the others of its tenant.
     pub fn push(&mut self, tenant: K, item: T) {
         let queue = self.queues.entry(tenant).or_default();
@@ -37,6 +42,16 @@ impl<K: Copy + Ord, T> RoundRobin<K, T> {
         }
         queue.push_back(item);
         self.len += 1;
+    }
+
+    /// Removes the items that `keep` refuses. The tenants keep their places.
+    pub fn retain(&mut self, keep: impl Fn(&T) -> bool) {
+        self.queues.retain(|_, queue| {
+            queue.retain(&keep);
+            !queue.is_empty()
+        });
+        self.ring.retain(|tenant| self.queues.contains_key(tenant));
+        self.len = self.queues.values().map(VecDeque::len).sum();
     }
 
     /// Takes the oldest item of the next tenant.

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rookery_base::ids::{Epoch, Incarnation, Nonce, Sequence, SessionId};
+use rookery_base::ids::{BrokerId, Epoch, Incarnation, Nonce, Sequence, SessionId};
 use rookery_base::topics::ReadRights;
 use rookery_storage::retained::Time;
 use serde::{Deserialize, Serialize};
@@ -193,6 +193,29 @@ impl Proposal {
                 Some(heard)
             }
             _ => None,
+        }
+    }
+
+    /// The broker of its client.
+    pub fn broker(&self) -> Option<BrokerId> {
+        match self {
+            Self::Nothing => None,
+            Self::Claim { key, .. }
+            | Self::WatchedClaim { key, .. }
+            | Self::OwnedClaim { key, .. }
+            | Self::Release { key, .. }
+            | Self::Abandon { key, .. }
+            | Self::Renew { key, .. }
+            | Self::Subscribe { key, .. }
+            | Self::Restrict { key, .. }
+            | Self::Recall { key, .. }
+            | Self::Describe { key, .. }
+            | Self::WillTimed { key, .. }
+            | Self::WillPublished { key, .. }
+            | Self::Rehome { key, .. }
+            | Self::Report { key, .. }
+            | Self::Progress { key, .. }
+            | Self::Share { key, .. } => Some(key.broker),
         }
     }
 }

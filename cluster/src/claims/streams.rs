@@ -1,6 +1,8 @@
 //! Driver of the streams of proposals from this node to the shards (R13). Each stream has a task, and one more task
 //! flushes all of them. [`Stream`] decides what is sent, and when.
 
+mod flusher;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +11,7 @@ use bytes::Bytes;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use parking_lot::Mutex;
-use rookery_base::clock::SharedClock;
+use rookery_base::clock::{Moment, SharedClock};
 use rookery_base::consensus::{BoxFuture, ProposeError, SharedConsensus};
 use rookery_base::ids::{BrokerId, Epoch, GroupId, Incarnation, NodeId, Sequence};
 use rookery_base::limits::PROPOSAL_QUEUE;
@@ -19,7 +21,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinSet;
 use tracing::error;
 
-use super::protocol::flush::Flushes;
+use self::flusher::Flusher;
 use super::protocol::stream::{Answer, Batch, Next, Stream, Urgency, Wake};
 use super::{BOUNDS, LocalShards, sleep};
 use crate::control::{SharedControl, SharedMeta};
@@ -79,14 +81,6 @@ struct ShardStream {
     state: Mutex<Stream<Waiter>>,
     /// Wakes the task.
     changed: Notify,
-}
-
-/// Flushes the streams.
-#[derive(Default)]
-struct Flusher {
-    flushes: Mutex<Flushes<Arc<ShardStream>>>,
-    /// Wakes the task, which sleeps while no stream waits.
-    needed: Notify,
 }
 
 /// A proposal that somebody waits for. It is given up when this is dropped.
@@ -217,33 +211,10 @@ impl Drop for PendingProposal {
     }
 }
 
-impl Flusher {
-    fn add(&self, stream: Arc<ShardStream>) {
-        if self.flushes.lock().add(stream) {
-            self.needed.notify_one();
-        }
-    }
-
-    /// Runs for ever.
-    async fn run(self: Arc<Self>, clock: SharedClock) {
-        loop {
-            self.needed.notified().await;
-            let pause = self.flushes.lock().pause(clock.now());
-            if !pause.is_zero() {
-                tokio::time::sleep(pause).await;
-            }
-            let due = self.flushes.lock().due(clock.now());
-            for stream in due {
-                stream.state.lock().flush();
-                stream.changed.notify_one();
-            }
-        }
-    }
-}
-
 /// A batch after it was proposed.
 struct Ended {
     round: Round,
+    sent: Moment,
     numbers: Vec<Sequence>,
     outcomes: Result<Vec<Bytes>, ProposeError>,
 }
@@ -319,10 +290,10 @@ impl ShardStream {
 
     /// Raft keeps the order in which the futures are first polled, so this polls the batch at once.
     fn propose(&self, batch: Batch, in_flight: &InFlight) {
-        let (consensus, group) = (self.context.consensus.clone(), self.group);
+        let (consensus, group, sent) = (self.context.consensus.clone(), self.group, self.context.clock.now());
         let mut proposed = async move {
             let Batch { round, numbers, commands } = batch;
-            Ended { round, numbers, outcomes: consensus.propose_all(group, commands).await }
+            Ended { round, sent, numbers, outcomes: consensus.propose_all(group, commands).await }
         }
         .boxed();
         match (&mut proposed).now_or_never() {
@@ -331,8 +302,9 @@ impl ShardStream {
         }
     }
 
-    fn batch_ended(&self, Ended { round, numbers, outcomes }: Ended) {
+    fn batch_ended(&self, Ended { round, sent, numbers, outcomes }: Ended) {
         let now = self.context.clock.now();
+        self.context.flusher.batch_ended(now, self.group, sent, outcomes.is_ok());
         let answers = self.state.lock().batch_ended(now, round, numbers, outcomes);
         if let Some((_, Err(why))) = answers.first() {
             error!(group = %self.group, %why, "a session shard accepts no requests from this node");

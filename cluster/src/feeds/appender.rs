@@ -1,13 +1,15 @@
 //! Proposes the publishes of all workers. One task sends them together, which saves Raft entries and syncs.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
 use std::sync::Arc;
 
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use parking_lot::Mutex;
+use rookery_base::clock::{Moment, UnixMillis};
 use rookery_base::consensus::BoxFuture;
-use rookery_base::ids::{GroupId, Incarnation, WorkerId};
+use rookery_base::ids::{GroupId, Incarnation, NodeId, WorkerId};
 use rookery_shard::worker_api::{FeedEvent, Run};
 use rookery_shard::{Outcome, ShardCeiling};
 use tokio::sync::Notify;
@@ -17,6 +19,7 @@ use super::FeedsConfig;
 use super::appends::{Answered, AppendStream, Ended, Proposed};
 use super::pressure::Pressure;
 use crate::claims::protocol::flush::Flushes;
+use crate::commit_limits::{CommitLimits, RECHECK};
 
 type StreamKey = (WorkerId, GroupId);
 type Waiting = FuturesUnordered<BoxFuture<'static, Event>>;
@@ -31,17 +34,31 @@ pub(super) struct Appender {
 
 #[derive(Default)]
 struct State {
-    streams: BTreeMap<StreamKey, AppendStream>,
+    streams: BTreeMap<GroupId, BTreeMap<WorkerId, AppendStream>>,
     flushes: Flushes<StreamKey>,
     /// The streams in `flushes`.
     due: BTreeSet<StreamKey>,
+    limits: CommitLimits,
+    /// Whether an [`Event::Recheck`] will come.
+    rechecks: bool,
     ended: Ended,
+}
+
+impl State {
+    /// Returns whether the shard's streams may propose now. Otherwise the shard waits for its turn.
+    fn begin(&mut self, now: Moment, shard: GroupId, look_up_leader: impl FnOnce() -> Option<NodeId>) -> bool {
+        let streams = self.streams.get(&shard).into_iter().flat_map(BTreeMap::values);
+        self.limits.begin(now, shard, streams.flat_map(AppendStream::waiting_brokers), look_up_leader)
+    }
 }
 
 enum Event {
     Flush,
-    Answer(StreamKey, Proposed, Option<Outcome>),
+    /// With the time at which the command was sent.
+    Answer(StreamKey, Proposed, Moment, Option<Outcome>),
     Resume(StreamKey),
+    /// Time has passed while shards wait for their turns.
+    Recheck,
 }
 
 impl Appender {
@@ -59,10 +76,11 @@ impl Appender {
     }
 
     /// Changes a stream, and has the next flush look at it if it has something to propose.
-    fn change<T>(&self, key: StreamKey, change: impl FnOnce(&mut AppendStream) -> T) -> T {
+    fn change<T>(&self, key @ (worker, shard): StreamKey, change: impl FnOnce(&mut AppendStream) -> T) -> T {
         let mut state = self.state.lock();
         let State { streams, flushes, due, .. } = &mut *state;
-        let stream = streams.entry(key).or_insert_with(|| AppendStream::new(self.config.own, key.0));
+        let new = || AppendStream::new(self.config.own, worker);
+        let stream = streams.entry(shard).or_default().entry(worker).or_insert_with(new);
         let result = change(stream);
         if stream.is_due() && due.insert(key) && flushes.add(key) {
             // The task that wakes up takes this lock first.
@@ -88,14 +106,20 @@ impl Appender {
                 }
             };
             self.handle(event, &waiting);
+            self.give_turns(&waiting);
         }
     }
 
     fn handle(&self, event: Event, waiting: &Waiting) {
         match event {
             Event::Flush => self.flush(waiting),
+            Event::Recheck => self.state.lock().rechecks = false,
             Event::Resume(key) => self.change(key, AppendStream::resume),
-            Event::Answer(key @ (worker, shard), command, outcome) => {
+            Event::Answer(key @ (worker, shard), command, sent, outcome) => {
+                match outcome {
+                    Some(_) => self.state.lock().limits.finish(self.config.clock.now(), shard, sent),
+                    None => self.state.lock().limits.cancel(shard),
+                }
                 let Answered { through, pause } = self.change(key, |it| it.answered(command, outcome.as_ref()));
                 if let Some(through) = through {
                     self.config.post(worker, FeedEvent::Appended { shard, through });
@@ -108,37 +132,72 @@ impl Appender {
     }
 
     fn flush(&self, waiting: &Waiting) {
+        let now = self.config.clock.now();
         let due = {
             let mut state = self.state.lock();
             state.due.clear();
-            state.flushes.due(self.config.clock.now())
+            state.flushes.due(now)
         };
-        let host = &self.config.host;
-        let at = host.stamp();
-        let terms = |broker| (host.limits(broker).each, self.pressure.lock().fill(broker));
-        for key in due {
-            let ceiling = |broker| {
-                let ceiling = host.ceiling(broker)?;
-                let elsewhere = self.pressure.lock().held_outside(broker, key.1);
-                Some(ShardCeiling::new(ceiling, elsewhere, self.config.shards.len()))
-            };
-            let next = || {
-                let State { streams, ended, .. } = &mut *self.state.lock();
-                streams.get_mut(&key)?.next((at, ended), terms, ceiling)
-            };
-            while let Some((command, bytes)) = next() {
-                let consensus = self.config.consensus.clone();
-                let mut proposed = async move {
-                    let applied = consensus.propose(key.1, bytes).await;
-                    Event::Answer(key, command, applied.ok().and_then(|it| Outcome::decode(&it.outcome).ok()))
-                }
-                .boxed();
-                // Raft keeps the order in which the futures are first polled.
-                match (&mut proposed).now_or_never() {
-                    Some(answer) => self.handle(answer, waiting),
-                    None => waiting.push(proposed),
-                }
+        let at = self.config.host.stamp();
+        for shard in BTreeSet::from_iter(due.into_iter().map(|(_, shard)| shard)) {
+            let may_begin = self.state.lock().begin(now, shard, || self.config.consensus.status(shard).leader);
+            if may_begin {
+                self.propose((now, at), shard, waiting);
             }
+        }
+    }
+
+    /// Proposes to the waiting shards whose leaders have room.
+    fn give_turns(&self, waiting: &Waiting) {
+        loop {
+            let mut state = self.state.lock();
+            if !state.limits.has_waiters() {
+                return;
+            }
+            let now = self.config.clock.now();
+            let Some(shard) = state.limits.next(now) else {
+                if !mem::replace(&mut state.rechecks, true) {
+                    waiting.push(sleep(RECHECK).map(|()| Event::Recheck).boxed());
+                }
+                return;
+            };
+            drop(state);
+            self.propose((now, self.config.host.stamp()), shard, waiting);
+        }
+    }
+
+    /// Proposes what all workers have for the shard.
+    fn propose(&self, (now, at): (Moment, UnixMillis), shard: GroupId, waiting: &Waiting) {
+        let host = &self.config.host;
+        let terms = |broker| (host.limits(broker).each, self.pressure.lock().fill(broker));
+        let ceiling = |broker| {
+            let ceiling = host.ceiling(broker)?;
+            let elsewhere = self.pressure.lock().held_outside(broker, shard);
+            Some(ShardCeiling::new(ceiling, elsewhere, self.config.shards.len()))
+        };
+        let next = || {
+            let State { streams, ended, .. } = &mut *self.state.lock();
+            let (worker, stream) = streams.get_mut(&shard)?.iter_mut().find(|(_, stream)| stream.is_due())?;
+            Some((*worker, stream.next((at, ended), terms, ceiling)?))
+        };
+        let mut has_proposed = false;
+        while let Some((worker, (command, bytes))) = next() {
+            has_proposed = true;
+            let consensus = self.config.consensus.clone();
+            let mut proposed = async move {
+                let applied = consensus.propose(shard, bytes).await;
+                let outcome = applied.ok().and_then(|it| Outcome::decode(&it.outcome).ok());
+                Event::Answer((worker, shard), command, now, outcome)
+            }
+            .boxed();
+            // Raft keeps the order in which the futures are first polled.
+            match (&mut proposed).now_or_never() {
+                Some(answer) => self.handle(answer, waiting),
+                None => waiting.push(proposed),
+            }
+        }
+        if !has_proposed {
+            self.state.lock().limits.cancel(shard);
         }
     }
 }

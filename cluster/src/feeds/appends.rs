@@ -108,6 +108,11 @@ impl AppendStream {
         self.proposed < self.batches.len() && self.in_flight < IN_FLIGHT && !self.is_paused
     }
 
+    /// The brokers whose publishes are not proposed yet, with repetitions.
+    pub(super) fn waiting_brokers(&self) -> impl Iterator<Item = BrokerId> {
+        self.batches.range(self.proposed..).flat_map(|batch| &batch.runs).map(|run| run.broker)
+    }
+
     /// The next command to propose.
     pub(super) fn next(
         &mut self,

@@ -38,6 +38,7 @@ const PURE: &[&str] = &[
     "cluster/raft/src/pulse",
     "cluster/shard/src",
     "cluster/src/claims/protocol",
+    "cluster/src/commit_limits",
     "cluster/src/feeds/appends",
     "cluster/src/feeds/expected",
     "cluster/src/feeds/following",

@@ -9,13 +9,13 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
 use rookery_base::clock::Moment;
 use rookery_base::consensus::ProposeError;
-use rookery_base::ids::{Epoch, Incarnation, Sequence};
+use rookery_base::ids::{BrokerId, Epoch, Incarnation, Sequence};
 use rookery_base::limits::{CLAIM_RESEND, MAX_COMMAND_BYTES, MAX_ENTRY_COMMANDS, PROPOSE_TOGETHER_BYTES};
 use rookery_shard::{Bounded, ClaimKey, Command, Outbox, Outcome, Proposal, Round, Sending, ShardLimits, Ticket};
 
@@ -93,6 +93,8 @@ pub struct Stream<W> {
     first_round: Round,
     phase: Phase,
     queued: Queued,
+    /// The brokers that have queued proposals since the stream last sent all of them.
+    brokers: BTreeSet<BrokerId>,
     /// When each unanswered batch of this round was sent, by its first number.
     in_flight: BTreeMap<Sequence, Moment>,
     /// How long the last batch was in flight.
@@ -137,6 +139,7 @@ impl<W> Stream<W> {
             first_round,
             phase,
             queued,
+            brokers: BTreeSet::new(),
             in_flight: BTreeMap::new(),
             last_latency: Duration::ZERO,
             round_trip: Duration::ZERO,
@@ -196,12 +199,25 @@ impl<W> Stream<W> {
         if let Some(heard) = proposal.heard_mut().filter(|heard| **heard == Epoch(0)) {
             *heard = self.heard.max(applied);
         }
+        let broker = proposal.broker();
         let ticket = self.outbox.push(proposal, waiter).map_err(|_| ProposeError::Unavailable)?;
+        // The stream may be waiting for the turn of a busy broker.
+        let has_other_broker = broker.is_some_and(|it| self.brokers.insert(it)) && self.phase == Phase::AwaitsFlush;
         let wake = match urgency {
             Urgency::Now => self.send_soon(),
             Urgency::CanWait => self.send_later(now),
         };
-        Ok((ticket, wake))
+        Ok((ticket, if has_other_broker { Wake::AtFlush } else { wake }))
+    }
+
+    /// Whether [`Stream::flush`] would let it send.
+    pub fn awaits_flush(&self) -> bool {
+        self.phase == Phase::AwaitsFlush
+    }
+
+    /// The brokers whose proposals wait for the flush.
+    pub fn waiting_brokers(&self) -> impl Iterator<Item = BrokerId> {
+        self.brokers.iter().copied()
     }
 
     /// Makes everything in the queue urgent.
@@ -219,11 +235,12 @@ impl<W> Stream<W> {
         self.outbox.give_up_all()
     }
 
-    /// The flush that the stream waits for has come.
-    pub fn flush(&mut self) {
+    /// The flush that the stream waits for has come. Returns whether it has something to send.
+    pub fn flush(&mut self) -> bool {
         if self.phase == Phase::AwaitsFlush {
             self.phase = Phase::Sending;
         }
+        self.phase == Phase::Sending && self.outbox.has_unsent()
     }
 
     /// The next step. `limits` gives what a client's broker may have in this shard.
@@ -351,6 +368,9 @@ impl<W> Stream<W> {
         let Some(&first) = batch.numbers.first() else {
             // Proposals that the window had no room for are sent as soon as it has.
             self.queued = if self.outbox.has_unsent() { Queued::Urgent } else { Queued::Nothing };
+            if self.queued == Queued::Nothing {
+                self.brokers.clear();
+            }
             return None;
         };
         self.in_flight.insert(first, now);

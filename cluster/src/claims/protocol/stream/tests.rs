@@ -260,3 +260,15 @@ fn overlapping_batches_stay_within_the_window() {
     s.flush();
     assert_eq!(next(&mut s, 50), Next::Sleep(at(60)));
 }
+
+#[test]
+fn a_waiting_stream_asks_again_for_the_proposal_of_another_broker() {
+    let mut s = stream();
+    assert_eq!(push(&mut s, 0, 1, Urgency::Now), Wake::AtFlush);
+    let of_other = Proposal::Abandon { key: ClaimKey { broker: BrokerId(2), client: "c".into() }, nonce: Nonce(2) };
+    assert_eq!(s.push(at(0), Epoch(0), of_other, Urgency::Now, 2).unwrap().1, Wake::AtFlush);
+    assert_eq!(Vec::from_iter(s.waiting_brokers()), [BrokerId(1), BrokerId(2)]);
+    assert!(s.flush());
+    assert_eq!((sent(&mut s, 1).1, next(&mut s, 1)), (vec![1, 2], Next::Wait));
+    assert_eq!((s.waiting_brokers().count(), s.flush()), (0, false));
+}

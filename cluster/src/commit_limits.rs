@@ -1,0 +1,212 @@
+//! PURE. Limits how many shards commit this node's proposals at a time, while their commits are slow (R21).
+//!
+//! Inside Raft, all entries share the threads evenly, so a quiet broker's entry is as late as those of a flood. In front
+//! of Raft, brokers can take turns, and the proposals that wait for one shard grow into one entry.
+//!
+//! Each leader has its own limit, so a failed or distant one holds up only its own shards. A late commit halves the
+//! limit, and a timely one raises it by one.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
+use std::time::Duration;
+
+use rookery_base::clock::Moment;
+use rookery_base::ids::{BrokerId, GroupId, NodeId};
+use rookery_base::mutants::Mutant;
+use rookery_base::quota::RoundRobin;
+
+/// So many shards of one leader may always commit.
+const LEAST: usize = 2;
+/// A limit this high is lifted.
+const UNLIMITED: usize = 32;
+/// A limit is also lifted after so long without a commit.
+const FORGOTTEN_AFTER: Duration = Duration::from_secs(10);
+/// A commit is late if it takes twice as long as its shard's shortest one, plus this. The shortest one allows for the
+/// distance and the disks.
+const SLACK: Duration = Duration::from_millis(50);
+/// The shortest time rises by this share of the time that passes, so that it follows a network that has changed.
+const SHORTEST_RISES: f64 = 0.004;
+/// A commit that is late by this much probably has no majority. It no longer holds up other shards.
+const STALLED_AFTER: Duration = Duration::from_secs(1);
+/// How often a busy shard's leader is looked up.
+const LOOK_UP_EVERY: Duration = Duration::from_secs(1);
+/// While shards wait, call [`CommitLimits::next`] at least this often.
+pub const RECHECK: Duration = Duration::from_millis(250);
+
+/// The limits of one kind of proposals.
+#[derive(Debug, Default)]
+pub struct CommitLimits {
+    shards: BTreeMap<GroupId, Shard>,
+    leaders: BTreeMap<NodeId, Leader>,
+}
+
+#[derive(Debug, Default)]
+struct Shard {
+    /// It does not change while the shard waits.
+    leader: Option<NodeId>,
+    look_up_at: Moment,
+    /// Of the commits by this leader, as of `last_commit`.
+    shortest: Option<Duration>,
+    last_commit: Moment,
+    /// The brokers for which it waits.
+    brokers: BTreeSet<BrokerId>,
+}
+
+#[derive(Debug)]
+struct Leader {
+    limit: usize,
+    /// The commits that were in flight then do not lower the limit again.
+    lowered_at: Moment,
+    last_commit: Moment,
+    /// The oldest commit in flight of each shard. Further commits of the same shard do not count.
+    commits: BTreeMap<GroupId, Commit>,
+    /// The brokers with a commit beyond the limit.
+    extra: BTreeMap<BrokerId, GroupId>,
+    /// A waiting shard stands here once for each of its brokers.
+    turns: RoundRobin<BrokerId, GroupId>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Commit {
+    began: Moment,
+    /// How long it counts towards the limit.
+    counts_for: Duration,
+}
+
+impl CommitLimits {
+    /// Returns whether the proposals of these brokers may go to the shard now. Otherwise the shard waits until
+    /// [`CommitLimits::next`] names it. Call it again when another broker has a proposal for a waiting shard.
+    pub fn begin(
+        &mut self,
+        now: Moment,
+        group: GroupId,
+        brokers: impl Iterator<Item = BrokerId>,
+        look_up_leader: impl FnOnce() -> Option<NodeId>,
+    ) -> bool {
+        let shard = self.shards.entry(group).or_default();
+        if shard.brokers.is_empty() && now >= shard.look_up_at {
+            let former = mem::replace(&mut shard.leader, look_up_leader());
+            shard.look_up_at = now + LOOK_UP_EVERY;
+            if let Some(former) = former.filter(|_| former != shard.leader).and_then(|it| self.leaders.get_mut(&it)) {
+                former.end(group);
+                shard.shortest = None;
+            }
+        }
+        let Some(node) = shard.leader else { return true };
+        let leader = self.leaders.entry(node).or_insert_with(|| Leader::new(now));
+        if now.since(leader.last_commit) >= FORGOTTEN_AFTER || Mutant::AdmitEverything.is_on() {
+            leader.limit = UNLIMITED;
+        }
+        let has_room = leader.turns.is_empty() && leader.has_room(now);
+        if !has_room && leader.queue(group, shard, brokers) {
+            return false;
+        }
+        // If extra commits took room, a few brokers could keep the waiting shards from their turns.
+        let counts_for = if has_room { shard.stalled_after() } else { Duration::ZERO };
+        leader.begin(group, shard, Commit { began: now, counts_for });
+        true
+    }
+
+    /// Whether a shard waits.
+    pub fn has_waiters(&self) -> bool {
+        self.leaders.values().any(|leader| !leader.turns.is_empty())
+    }
+
+    /// The next waiting shard to which proposals may go now.
+    pub fn next(&mut self, now: Moment) -> Option<GroupId> {
+        let leader = self.leaders.values_mut().find(|leader| !leader.turns.is_empty() && leader.has_room(now))?;
+        let group = leader.turns.pop()?;
+        let shard = self.shards.get_mut(&group)?;
+        leader.begin(group, shard, Commit { began: now, counts_for: shard.stalled_after() });
+        Some(group)
+    }
+
+    /// The shard has committed a proposal that was sent at `sent`.
+    pub fn finish(&mut self, now: Moment, group: GroupId, sent: Moment) {
+        let Some(shard) = self.shards.get_mut(&group) else { return };
+        let Some(leader) = shard.leader.and_then(|node| self.leaders.get_mut(&node)) else { return };
+        // Between distant nodes, the answers to earlier proposals are still coming in.
+        if leader.commits.get(&group).is_none_or(|commit| sent < commit.began) {
+            return;
+        }
+        leader.end(group);
+        let is_late = shard.measure(now, now.since(sent));
+        leader.adjust(now, sent, is_late);
+    }
+
+    /// The shard's proposal has failed, or there was none. That says nothing about the load.
+    pub fn cancel(&mut self, group: GroupId) {
+        let node = self.shards.get(&group).and_then(|shard| shard.leader);
+        if let Some(leader) = node.and_then(|node| self.leaders.get_mut(&node)) {
+            leader.end(group);
+        }
+    }
+}
+
+impl Shard {
+    /// Returns whether the commit was late.
+    fn measure(&mut self, now: Moment, took: Duration) -> bool {
+        let rise = now.since(mem::replace(&mut self.last_commit, now)).mul_f64(SHORTEST_RISES);
+        self.shortest = Some(self.shortest.map_or(took, |shortest| took.min(shortest + rise)));
+        took > self.late_after()
+    }
+
+    fn late_after(&self) -> Duration {
+        2 * self.shortest.unwrap_or_default() + SLACK
+    }
+
+    fn stalled_after(&self) -> Duration {
+        self.late_after() + STALLED_AFTER
+    }
+}
+
+impl Leader {
+    fn new(now: Moment) -> Self {
+        let (commits, extra, turns) = Default::default();
+        Self { limit: UNLIMITED, lowered_at: now, last_commit: now, commits, extra, turns }
+    }
+
+    fn adjust(&mut self, now: Moment, sent: Moment, is_late: bool) {
+        self.last_commit = now;
+        if !is_late {
+            self.limit = UNLIMITED.min(self.limit + 1);
+        } else if sent >= self.lowered_at {
+            (self.limit, self.lowered_at) = (LEAST.max(self.limit / 2), now);
+        }
+    }
+
+    fn has_room(&self, now: Moment) -> bool {
+        let counts = |commit: &&Commit| now.since(commit.began) < commit.counts_for;
+        self.limit >= UNLIMITED || self.commits.values().filter(counts).count() < self.limit
+    }
+
+    /// Returns whether the shard has to wait. A broker for which no other shard waits gets one extra commit, so a quiet
+    /// broker waits only for its own.
+    fn queue(&mut self, group: GroupId, shard: &mut Shard, brokers: impl Iterator<Item = BrokerId>) -> bool {
+        for broker in brokers {
+            if !self.turns.has_items(broker) && !self.extra.contains_key(&broker) {
+                self.extra.insert(broker, group);
+                return false;
+            }
+            if shard.brokers.insert(broker) {
+                self.turns.push(broker, group);
+            }
+        }
+        !shard.brokers.is_empty()
+    }
+
+    fn begin(&mut self, group: GroupId, shard: &mut Shard, commit: Commit) {
+        if !mem::take(&mut shard.brokers).is_empty() {
+            self.turns.retain(|waiting| *waiting != group);
+        }
+        self.commits.entry(group).or_insert(commit);
+    }
+
+    fn end(&mut self, group: GroupId) {
+        self.extra.retain(|_, its| *its != group);
+        self.commits.remove(&group);
+    }
+}
