@@ -13,8 +13,8 @@ use super::{GateId, Waiting};
 use crate::core::keys::ConnKey;
 use crate::core::stats::Overload;
 
-/// The floor of all brokers together is that of so many brokers.
-const BUSY_BROKERS: usize = 4;
+/// A broker without work in flight passes until the common window is full so many times over.
+const RESERVE: usize = 2;
 
 #[derive(Debug)]
 pub(super) struct Gate {
@@ -30,7 +30,7 @@ pub(super) struct Gate {
 
 impl Gate {
     pub fn new(id: GateId) -> Self {
-        let window = Window::new(BUSY_BROKERS * id.floor());
+        let window = Window::new(id.common_floor());
         Self { id, window, shares: BTreeMap::new(), ring: VecDeque::new(), waiters: 0 }
     }
 
@@ -40,7 +40,14 @@ impl Gate {
         let excess = |window: &Window| window.in_flight().checked_sub(window.size());
         let own = self.shares.get(&broker);
         let is_behind_others = !has_turn && own.is_some_and(|own| own.waiters() > 0);
-        own.and_then(|own| excess(&own.window)).max(excess(&self.window)).or(is_behind_others.then_some(0))
+        // When commits stall, the windows shrink below what busy brokers have in flight. That must not stop a quiet one.
+        let is_quiet = || own.is_none_or(|own| own.window.in_flight() == 0) && self.has_reserve();
+        let of_all = excess(&self.window).filter(|_| !is_quiet());
+        own.and_then(|own| excess(&own.window)).max(of_all).or(is_behind_others.then_some(0))
+    }
+
+    fn has_reserve(&self) -> bool {
+        self.window.in_flight() < RESERVE * self.window.size()
     }
 
     fn share(&mut self, now: Moment, broker: BrokerId) -> &mut Share {

@@ -22,10 +22,13 @@ use crate::mqtt::codec::PacketId;
 
 /// The bytes of publishes that a broker may always have in flight at a gate.
 pub const PUBLISH_FLOOR: usize = FORWARD_QUANTUM_BYTES;
-/// The same for CONNECTs, and for SUBSCRIBEs and UNSUBSCRIBEs.
-const REQUEST_FLOOR: usize = 4;
+/// The same for SUBSCRIBEs and UNSUBSCRIBEs.
+const SUBSCRIBE_FLOOR: usize = 4;
+/// The same for CONNECTs. One that waits for its client's previous connection or will exceeds the target even without load.
+/// The window then shrinks to this floor, at which CONNECTs must still share their commits.
+pub const CONNECT_FLOOR: usize = 32;
 /// The same for lost connections. It exceeds the floor for CONNECTs, so that lost connections do not pile up.
-const DISCONNECT_FLOOR: usize = 16;
+pub const DISCONNECT_FLOOR: usize = 2 * CONNECT_FLOOR;
 
 /// The target delay of CONNECTs and lost connections is so many times that of other work. Each takes several commits in
 /// its shard, and only a wide window lets them share those.
@@ -59,8 +62,25 @@ impl GateId {
     fn floor(self) -> usize {
         match self.work() {
             Work::Publishes => PUBLISH_FLOOR,
-            Work::Subscribes | Work::Connects => REQUEST_FLOOR,
+            Work::Subscribes => SUBSCRIBE_FLOOR,
+            Work::Connects => CONNECT_FLOOR,
             Work::Disconnects => DISCONNECT_FLOOR,
+        }
+    }
+
+    /// The floor of all brokers together. Several floors of CONNECTs would take a small cluster longer than clients wait.
+    fn common_floor(self) -> usize {
+        match self.work() {
+            Work::Publishes | Work::Subscribes => 4 * self.floor(),
+            Work::Connects | Work::Disconnects => self.floor() * 3 / 2,
+        }
+    }
+
+    /// Once a window was full, one part in so many must be free before the next client gets a turn.
+    fn refill_parts(self) -> usize {
+        match self.work() {
+            Work::Publishes | Work::Subscribes => 4,
+            Work::Connects | Work::Disconnects => 2,
         }
     }
 }

@@ -15,9 +15,6 @@ const IMPATIENCE: Duration = Duration::from_secs(10);
 /// A broker is overloaded if its clients have had to wait for so long, without a break of [`BREAK`].
 const OVERLOADED_AFTER: Duration = Duration::from_secs(3);
 const BREAK: Duration = Duration::from_secs(1);
-/// A broker has a backlog if its waiters would fill its window so often. Fewer would hardly share commits.
-const BACKLOG_WINDOWS: usize = 2;
-const LEAST_BACKLOG: usize = 32;
 /// How long an unused share is kept. It saves allocations for brokers with little traffic.
 const KEPT: Duration = Duration::from_secs(5);
 
@@ -62,10 +59,11 @@ impl Share {
         self.waited = Some((self.waited.map_or(now, |(first, _)| first), now));
     }
 
-    /// Takes the next waiter, if there is room. Once the window was full, a quarter of it must be free first: work that
+    /// Takes the next waiter, if there is room. Once the window was full, a part of it must be free first: work that
     /// begins together shares commits and frames.
     pub fn pop(&mut self, now: Moment, still_waits: impl Fn(ConnKey) -> bool) -> Option<Waiting> {
-        let has_drained = 4 * self.window.in_flight() <= 3 * self.window.size();
+        let free = self.window.size().saturating_sub(self.window.in_flight());
+        let has_drained = free * self.gate.refill_parts() >= self.window.size();
         self.is_filling = self.window.has_room() && (self.is_filling || has_drained);
         while self.is_filling {
             let order = if now < self.newest_first_until { Order::NewestFirst } else { Order::OldestFirst };
@@ -99,8 +97,9 @@ impl Share {
         self.waited.take_if(|(_, last)| now.since(*last) >= BREAK);
     }
 
+    /// Whether its waiters would fill its window. Fewer would hardly share commits.
     pub fn is_backlogged(&self) -> bool {
-        self.waiters() > LEAST_BACKLOG.max(BACKLOG_WINDOWS * self.window.size())
+        self.waiters() > self.window.size()
     }
 
     pub fn is_overloaded(&self, now: Moment) -> bool {

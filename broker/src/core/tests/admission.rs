@@ -6,7 +6,7 @@ use rookery_base::quota::STALLED_AFTER;
 use rookery_base::topics::NamedQueue;
 
 use super::*;
-use crate::core::gates::{CONNECT_DELAYS, PUBLISH_FLOOR};
+use crate::core::gates::{CONNECT_DELAYS, CONNECT_FLOOR, DISCONNECT_FLOOR, PUBLISH_FLOOR};
 use crate::testing::{OneShard, SHARD};
 
 const OTHER: BrokerId = BrokerId(10);
@@ -33,6 +33,10 @@ impl World {
     /// Grants a claim. Returns those that follow.
     fn serve(&mut self, claim: &ClaimRequest) -> Vec<ClaimRequest> {
         claims(self.grant(&claim.client, claim.nonce, 1))
+    }
+
+    fn serve_all(&mut self, claims: &[ClaimRequest]) -> Vec<ClaimRequest> {
+        claims.iter().flat_map(|claim| self.serve(claim)).collect()
     }
 
     fn wait(&mut self, time: Duration) -> Vec<Effect> {
@@ -95,44 +99,60 @@ fn names(claims: &[ClaimRequest]) -> Vec<&str> {
     claims.iter().map(|claim| &*claim.client).collect()
 }
 
+fn numbered(numbers: impl IntoIterator<Item = usize>) -> Vec<String> {
+    numbers.into_iter().map(|number| number.to_string()).collect()
+}
+
 #[test]
 fn connects_are_admitted_in_order_and_as_fast_as_they_are_served() {
     let mut w = World::new();
-    let (_, first) = w.storm(B, 100);
-    assert_eq!(names(&first), ["0", "1", "2", "3"]);
-    assert_eq!(names(&w.serve(&first[0])), ["4", "5"], "a quick answer makes room for two");
-    assert_eq!(claims(w.wait(CONNECT_DELAYS * ADMISSION_DELAY * 5 / 3)), []);
-    assert_eq!(w.core.stats.backlog.waiters(Work::Connects), 94);
-    assert_eq!(w.serve(&first[1]), [], "a slow one narrows the window");
-    assert_eq!(names(&w.serve(&first[2])), ["6", "7"]);
+    let (_, first) = w.storm(B, 200);
+    assert_eq!(names(&first), numbered(0..32));
+    assert_eq!(w.serve_all(&first[..10]), [], "less than half of the window is free");
+    assert_eq!(names(&w.serve(&first[10])), numbered(32..54), "each quick answer makes room for two");
+    assert_eq!(claims(w.wait(CONNECT_DELAYS * ADMISSION_DELAY * 4)), []);
+    assert_eq!(w.core.stats.backlog.waiters(Work::Connects), 146);
+    assert_eq!(w.serve_all(&first[11..]), [], "slow answers narrow the window");
+}
+
+#[test]
+fn slow_claims_leave_a_window_in_which_connects_share_their_commits() {
+    let mut w = World::new();
+    let (_, mut batch) = w.storm(B, 500);
+    for _ in 0..5 {
+        assert_eq!(claims(w.wait(Duration::from_secs(2))), []);
+        batch = w.serve_all(&batch);
+        assert!(batch.len() >= 20, "{} connects", batch.len());
+    }
 }
 
 #[test]
 fn waiting_clients_of_one_shard_are_admitted_together() {
     let mut w = super::feeds::before_filters();
-    let (_, first) = w.storm(B, 4);
+    let (_, first) = w.storm(B, CONNECT_FLOOR);
     for client in ["second/a", "b", "second/c", "d"] {
         w.now = w.now + Duration::from_millis(1);
         w.arrive(B, client);
     }
-    assert_eq!(names(&w.serve(&first[0])), ["second/a", "second/c"]);
-    assert_eq!(names(&w.serve(&first[1])), ["b", "d"]);
+    assert_eq!(names(&w.serve_all(&first)), ["second/a", "second/c", "b", "d"]);
 }
 
 #[test]
 fn a_client_that_leaves_while_it_waits_costs_nothing_and_the_newest_is_served_next() {
     let mut w = World::new();
-    let (conns, first) = w.storm(B, 10);
-    assert!(w.core.wants_read(conns[4]), "its hang-up is noticed");
-    assert_eq!(w.step(Input::Closed { conn: conns[4] }), []);
-    assert_eq!(names(&w.serve(&first[0])), ["9", "8"]);
+    let (conns, first) = w.storm(B, 40);
+    assert!(w.core.wants_read(conns[32]), "its hang-up is noticed");
+    assert_eq!(w.step(Input::Closed { conn: conns[32] }), []);
+    w.wait(TICK);
+    assert_eq!(names(&w.serve_all(&first)), numbered((33..40).rev()));
 }
 
 #[test]
-fn a_client_that_leaves_during_its_claim_makes_room_for_the_newest() {
+fn clients_that_leave_during_their_claims_make_room_for_the_newest() {
     let mut w = World::new();
-    let (conns, _) = w.storm(B, 10);
-    assert_eq!(names(&claims(w.step(Input::Closed { conn: conns[0] }))), ["9"]);
+    let (conns, _) = w.storm(B, 100);
+    let effects = conns[..16].iter().flat_map(|&conn| w.step(Input::Closed { conn })).collect();
+    assert_eq!(names(&claims(effects)), numbered((84..100).rev()));
 }
 
 #[test]
@@ -143,19 +163,28 @@ fn a_storm_of_one_broker_does_not_hold_up_another() {
 }
 
 #[test]
+fn a_quiet_broker_passes_when_the_windows_shrink_below_the_work_in_flight() {
+    let mut w = World::new();
+    let (_, first) = w.storm(B, 200);
+    assert!(w.serve_all(&first).len() > CONNECT_FLOOR * 3 / 2);
+    w.wait(Duration::from_secs(1));
+    assert_eq!(["quiet", "second"].map(|client| w.arrive(OTHER, client).1.is_some()), [true, false]);
+}
+
+#[test]
 fn many_brokers_together_are_bounded_too_and_take_turns() {
     let mut w = World::new();
     let first: Vec<_> = (0..100).flat_map(|broker| w.storm(BrokerId(100 + broker), 4).1).collect();
-    assert_eq!(first.len(), 16);
-    let next = [w.serve(&first[0]), w.serve(&first[1])].concat();
-    assert_eq!(Vec::from_iter(next.iter().map(|claim| claim.broker.0)), [104, 105, 106, 107]);
+    assert_eq!(first.len(), 96, "four each of 12 brokers, and one each of 48 more");
+    let next = w.serve_all(&first[..26]);
+    assert_eq!(Vec::from_iter(next.iter().map(|claim| claim.broker.0)), [112, 113, 114, 115]);
 }
 
 #[test]
 fn claims_that_are_never_answered_do_not_stop_other_clients() {
     let mut w = World::new();
     w.storm(B, 100);
-    assert_eq!(names(&claims(w.wait(CONNECT_DELAYS * ADMISSION_DELAY + STALLED_AFTER + TICK))), ["4", "5", "6", "7"]);
+    assert_eq!(names(&claims(w.wait(CONNECT_DELAYS * ADMISSION_DELAY + STALLED_AFTER + TICK))), numbered(32..64));
 }
 
 #[test]
@@ -166,10 +195,10 @@ fn a_client_that_waits_is_refused_after_a_minute_or_when_its_credential_is_revok
     w.step(Input::Recheck { broker: Some(B) });
     assert_eq!([998, 999].map(|n| w.core.closing(conns[n])), [false, true]);
     w.wait(CLAIM_TIMEOUT_IN_STORM - TICK);
-    assert!(!w.core.closing(conns[500]));
+    assert!(!w.core.closing(conns[900]));
     w.core.take_refusals();
     w.wait(TICK);
-    assert!(matches!(&w.sent(conns[500], Version::V5)[..], [Packet::Connack(it)] if it.reason.is_error()));
+    assert!(matches!(&w.sent(conns[900], Version::V5)[..], [Packet::Connack(it)] if it.reason.is_error()));
     assert!(w.core.has_refusals());
 }
 
@@ -177,7 +206,7 @@ fn a_client_that_waits_is_refused_after_a_minute_or_when_its_credential_is_revok
 fn r5_after_a_long_wait_a_claim_names_the_epoch_of_its_arrival() {
     let mut w = World::new();
     w.view.known_epoch = Epoch(7);
-    w.storm(B, 100);
+    w.storm(B, 1000);
     w.wait(TICK);
     w.view.known_epoch = Epoch(50);
     let later = claims(w.wait(Duration::from_secs(8)));
@@ -214,34 +243,34 @@ fn a_client_that_waits_to_subscribe_is_watched_until_it_sends_what_counts_after_
 #[test]
 fn lost_connections_end_as_fast_as_their_claims_are_released_and_a_takeover_does_not_wait() {
     let mut w = World::new();
-    let fleet: Vec<_> = (0..100).map(|n| w.connect(Version::V5, &n.to_string())).collect();
+    let fleet: Vec<_> = (0..200).map(|n| w.connect(Version::V5, &n.to_string())).collect();
     let waiting: Vec<_> = fleet.iter().filter(|(conn, _)| w.core.waits_to_end(w.now, *conn)).collect();
-    assert_eq!(waiting.len(), 84);
-    let ended = |w: &World| Vec::from_iter((16..100).filter(|n| w.core.closing(fleet[*n].0)));
+    assert_eq!(waiting.len(), 136);
+    let ended = |w: &World| Vec::from_iter((64..200).filter(|n| w.core.closing(fleet[*n].0)));
 
-    for (_, nonce) in &fleet[..2] {
+    for (_, nonce) in &fleet[..21] {
         w.step(Input::Claim(ClaimEvent::Released { nonce: *nonce }));
     }
     w.flush();
-    assert!(ended(&w).is_empty(), "less than a quarter of the window is free");
-    w.step(Input::Claim(ClaimEvent::Released { nonce: fleet[2].1 }));
+    assert!(ended(&w).is_empty(), "less than half of the window is free");
+    w.step(Input::Claim(ClaimEvent::Released { nonce: fleet[21].1 }));
     w.flush();
-    assert_eq!(ended(&w), Vec::from_iter(16..22), "two for each");
+    assert_eq!(ended(&w), Vec::from_iter(64..108), "two for each");
 
-    w.step(Input::Claim(ClaimEvent::Revoked { broker: B, client: "99".into(), nonce: fleet[99].1, epoch: Epoch(1) }));
-    assert_eq!(ended(&w).last(), Some(&99));
+    w.step(Input::Claim(ClaimEvent::Revoked { broker: B, client: "199".into(), nonce: fleet[199].1, epoch: Epoch(1) }));
+    assert_eq!(ended(&w).last(), Some(&199));
     w.wait(Duration::from_secs(15));
-    assert_eq!(ended(&w).len(), 84, "unconfirmed releases do not stop the others");
+    assert_eq!(ended(&w).len(), 136, "unconfirmed releases do not stop the others");
 }
 
 #[test]
 fn a_lost_connection_gives_up_its_place_at_once_and_only_once() {
     let mut w = World::new();
-    let settings = Arc::new(Settings { connections: 20, ..Settings::default() });
-    // Tries 21 clients, and returns the connections of those that are admitted.
+    let settings = Arc::new(Settings { connections: 68, ..Settings::default() });
+    // Tries 69 clients, and returns the connections of those that are admitted.
     let fill = |w: &mut World, prefix: &str| {
         let mut admitted = Vec::new();
-        for client in (0..21).map(|n| format!("{prefix}{n}")) {
+        for client in (0..69).map(|n| format!("{prefix}{n}")) {
             let limited = Admitted { settings: settings.clone(), ..World::admitted(&client) };
             let conn = w.open();
             w.packet(conn, Version::V5, &Packet::Connect(Box::new(Connect::new(Version::V5, &client))));
@@ -256,7 +285,7 @@ fn a_lost_connection_gives_up_its_place_at_once_and_only_once() {
     let fleet = fill(&mut w, "old");
     let waiting: Vec<_> = fleet.into_iter().filter(|conn| w.core.waits_to_end(w.now, *conn)).collect();
     assert_eq!(waiting.len(), 4);
-    assert_eq!(fill(&mut w, "new").len(), 4, "the driver has yet to report the other 16 as closed");
+    assert_eq!(fill(&mut w, "new").len(), 4, "the driver has yet to report the other 64 as closed");
 
     w.wait(Duration::from_secs(5));
     for conn in waiting {
@@ -269,7 +298,7 @@ fn a_lost_connection_gives_up_its_place_at_once_and_only_once() {
 #[test]
 fn a_lost_member_of_a_group_or_consumer_of_a_queue_does_not_wait() {
     let mut w = World::new();
-    let fleet: Vec<_> = (0..16).map(|n| w.connect(Version::V5, &n.to_string()).0).collect();
+    let fleet: Vec<_> = (0..DISCONNECT_FLOOR).map(|n| w.connect(Version::V5, &n.to_string()).0).collect();
     let subscriber = w.subscribed("subscriber", "t", QoS::AtLeastOnce);
     let member = w.subscribed_by(World::admitted("member"), "$share/g/t");
     let jobs = NamedQueue {
@@ -393,7 +422,7 @@ fn a_pause_of_the_process_ends_no_connection_before_the_worker_has_caught_up() {
 #[test]
 fn a_lasting_wait_names_its_broker_and_a_burst_does_not() {
     let mut w = World::new();
-    let (conns, _) = w.storm(B, 100);
+    let (conns, _) = w.storm(B, 200);
     let overload = |w: &World| w.core.stats.backlog.overload.map(|it| (it.broker, it.work));
     w.wait(Duration::from_secs(2));
     assert_eq!(overload(&w), None);

@@ -60,8 +60,8 @@ fn the_client_event_names_the_move_and_the_will_is_due() {
 #[test]
 fn connects_that_wait_for_a_turn_or_a_claim_are_passed_on() {
     let mut w = World::new();
-    let (conns, claims) = w.storm(B, 20);
-    assert!((1..20).contains(&claims.len()));
+    let (conns, claims) = w.storm(B, 50);
+    assert!((1..50).contains(&claims.len()));
     let effects = pause(&mut w);
     assert_eq!(effects.iter().filter(|it| matches!(it, Effect::Abandon { .. })).count(), claims.len());
     assert!(!effects.iter().any(|it| matches!(it, Effect::Claim(_))));

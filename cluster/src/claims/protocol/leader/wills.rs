@@ -14,8 +14,9 @@ use super::Action;
 
 /// Wills that may be in progress at a time, of all shards. The others wait in their shards.
 const MAX_IN_PROGRESS: usize = 1024;
-/// Wills of one broker that may always be in progress. Beyond that, admission control paces them (R21).
-const FLOOR: usize = 16;
+/// Wills of one broker that may always be in progress. Beyond that, admission control paces them (R21). With fewer,
+/// wills fall behind the connections that are admitted, and the returning clients have to wait for them.
+const FLOOR: usize = 128;
 /// A will takes up to so many steps, each with a delay like that of a publish.
 const STEPS: u32 = 4;
 
