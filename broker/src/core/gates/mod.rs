@@ -26,13 +26,13 @@ pub const PUBLISH_FLOOR: usize = FORWARD_QUANTUM_BYTES;
 const SUBSCRIBE_FLOOR: usize = 4;
 /// The same for CONNECTs. One that waits for its client's previous connection or will exceeds the target even without load.
 /// The window then shrinks to this floor, at which CONNECTs must still share their commits.
-pub const CONNECT_FLOOR: usize = 32;
+pub const CONNECT_FLOOR: usize = 16;
 /// The same for lost connections. It exceeds the floor for CONNECTs, so that lost connections do not pile up.
 pub const DISCONNECT_FLOOR: usize = 2 * CONNECT_FLOOR;
 
 /// The target delay of CONNECTs and lost connections is so many times that of other work. Each takes several commits in
 /// its shard, and only a wide window lets them share those.
-pub const CONNECT_DELAYS: u32 = 2;
+pub const CONNECT_DELAYS: u32 = 3;
 
 /// Names a gate. Work with different bottlenecks has different gates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -15,6 +15,10 @@ const IMPATIENCE: Duration = Duration::from_secs(10);
 /// A broker is overloaded if its clients have had to wait for so long, without a break of [`BREAK`].
 const OVERLOADED_AFTER: Duration = Duration::from_secs(3);
 const BREAK: Duration = Duration::from_secs(1);
+/// A broker has a backlog if its waiters exceed its window, and this number. Fewer would hardly share commits.
+const LEAST_BACKLOG: usize = 32;
+/// A run of one shard may fill the window so often.
+const RUN_WINDOWS: usize = 2;
 /// How long an unused share is kept. It saves allocations for brokers with little traffic.
 const KEPT: Duration = Duration::from_secs(5);
 
@@ -67,7 +71,7 @@ impl Share {
         self.is_filling = self.window.has_room() && (self.is_filling || has_drained);
         while self.is_filling {
             let order = if now < self.newest_first_until { Order::NewestFirst } else { Order::OldestFirst };
-            let who = self.queue.pop(order, self.window.size())?;
+            let who = self.queue.pop(order, RUN_WINDOWS * self.window.size())?;
             if is_there(who, &still_waits) {
                 return Some(who);
             }
@@ -97,9 +101,8 @@ impl Share {
         self.waited.take_if(|(_, last)| now.since(*last) >= BREAK);
     }
 
-    /// Whether its waiters would fill its window. Fewer would hardly share commits.
     pub fn is_backlogged(&self) -> bool {
-        self.waiters() > self.window.size()
+        self.waiters() > LEAST_BACKLOG.max(self.window.size())
     }
 
     pub fn is_overloaded(&self, now: Moment) -> bool {

@@ -107,12 +107,12 @@ fn numbered(numbers: impl IntoIterator<Item = usize>) -> Vec<String> {
 fn connects_are_admitted_in_order_and_as_fast_as_they_are_served() {
     let mut w = World::new();
     let (_, first) = w.storm(B, 200);
-    assert_eq!(names(&first), numbered(0..32));
-    assert_eq!(w.serve_all(&first[..10]), [], "less than half of the window is free");
-    assert_eq!(names(&w.serve(&first[10])), numbered(32..54), "each quick answer makes room for two");
-    assert_eq!(claims(w.wait(CONNECT_DELAYS * ADMISSION_DELAY * 4)), []);
-    assert_eq!(w.core.stats.backlog.waiters(Work::Connects), 146);
-    assert_eq!(w.serve_all(&first[11..]), [], "slow answers narrow the window");
+    assert_eq!(names(&first), numbered(0..16));
+    assert_eq!(w.serve_all(&first[..5]), [], "less than half of the window is free");
+    assert_eq!(names(&w.serve(&first[5])), numbered(16..28), "each quick answer makes room for two");
+    assert_eq!(claims(w.wait(CONNECT_DELAYS * ADMISSION_DELAY * 3)), []);
+    assert_eq!(w.core.stats.backlog.waiters(Work::Connects), 172);
+    assert_eq!(w.serve_all(&first[6..]), [], "slow answers narrow the window");
 }
 
 #[test]
@@ -122,7 +122,7 @@ fn slow_claims_leave_a_window_in_which_connects_share_their_commits() {
     for _ in 0..5 {
         assert_eq!(claims(w.wait(Duration::from_secs(2))), []);
         batch = w.serve_all(&batch);
-        assert!(batch.len() >= 20, "{} connects", batch.len());
+        assert!(batch.len() >= 10, "{} connects", batch.len());
     }
 }
 
@@ -140,19 +140,19 @@ fn waiting_clients_of_one_shard_are_admitted_together() {
 #[test]
 fn a_client_that_leaves_while_it_waits_costs_nothing_and_the_newest_is_served_next() {
     let mut w = World::new();
-    let (conns, first) = w.storm(B, 40);
-    assert!(w.core.wants_read(conns[32]), "its hang-up is noticed");
-    assert_eq!(w.step(Input::Closed { conn: conns[32] }), []);
+    let (conns, first) = w.storm(B, 24);
+    assert!(w.core.wants_read(conns[16]), "its hang-up is noticed");
+    assert_eq!(w.step(Input::Closed { conn: conns[16] }), []);
     w.wait(TICK);
-    assert_eq!(names(&w.serve_all(&first)), numbered((33..40).rev()));
+    assert_eq!(names(&w.serve_all(&first)), numbered((17..24).rev()));
 }
 
 #[test]
 fn clients_that_leave_during_their_claims_make_room_for_the_newest() {
     let mut w = World::new();
     let (conns, _) = w.storm(B, 100);
-    let effects = conns[..16].iter().flat_map(|&conn| w.step(Input::Closed { conn })).collect();
-    assert_eq!(names(&claims(effects)), numbered((84..100).rev()));
+    let effects = conns[..8].iter().flat_map(|&conn| w.step(Input::Closed { conn })).collect();
+    assert_eq!(names(&claims(effects)), numbered((92..100).rev()));
 }
 
 #[test]
@@ -175,16 +175,16 @@ fn a_quiet_broker_passes_when_the_windows_shrink_below_the_work_in_flight() {
 fn many_brokers_together_are_bounded_too_and_take_turns() {
     let mut w = World::new();
     let first: Vec<_> = (0..100).flat_map(|broker| w.storm(BrokerId(100 + broker), 4).1).collect();
-    assert_eq!(first.len(), 96, "four each of 12 brokers, and one each of 48 more");
-    let next = w.serve_all(&first[..26]);
-    assert_eq!(Vec::from_iter(next.iter().map(|claim| claim.broker.0)), [112, 113, 114, 115]);
+    assert_eq!(first.len(), 48, "four each of 6 brokers, and one each of 24 more");
+    let next = w.serve_all(&first[..14]);
+    assert_eq!(Vec::from_iter(next.iter().map(|claim| claim.broker.0)), [106, 107, 108, 109]);
 }
 
 #[test]
 fn claims_that_are_never_answered_do_not_stop_other_clients() {
     let mut w = World::new();
     w.storm(B, 100);
-    assert_eq!(names(&claims(w.wait(CONNECT_DELAYS * ADMISSION_DELAY + STALLED_AFTER + TICK))), numbered(32..64));
+    assert_eq!(names(&claims(w.wait(CONNECT_DELAYS * ADMISSION_DELAY + STALLED_AFTER + TICK))), numbered(16..32));
 }
 
 #[test]
@@ -245,32 +245,32 @@ fn lost_connections_end_as_fast_as_their_claims_are_released_and_a_takeover_does
     let mut w = World::new();
     let fleet: Vec<_> = (0..200).map(|n| w.connect(Version::V5, &n.to_string())).collect();
     let waiting: Vec<_> = fleet.iter().filter(|(conn, _)| w.core.waits_to_end(w.now, *conn)).collect();
-    assert_eq!(waiting.len(), 136);
-    let ended = |w: &World| Vec::from_iter((64..200).filter(|n| w.core.closing(fleet[*n].0)));
+    assert_eq!(waiting.len(), 168);
+    let ended = |w: &World| Vec::from_iter((32..200).filter(|n| w.core.closing(fleet[*n].0)));
 
-    for (_, nonce) in &fleet[..21] {
+    for (_, nonce) in &fleet[..10] {
         w.step(Input::Claim(ClaimEvent::Released { nonce: *nonce }));
     }
     w.flush();
     assert!(ended(&w).is_empty(), "less than half of the window is free");
-    w.step(Input::Claim(ClaimEvent::Released { nonce: fleet[21].1 }));
+    w.step(Input::Claim(ClaimEvent::Released { nonce: fleet[10].1 }));
     w.flush();
-    assert_eq!(ended(&w), Vec::from_iter(64..108), "two for each");
+    assert_eq!(ended(&w), Vec::from_iter(32..54), "two for each");
 
     w.step(Input::Claim(ClaimEvent::Revoked { broker: B, client: "199".into(), nonce: fleet[199].1, epoch: Epoch(1) }));
     assert_eq!(ended(&w).last(), Some(&199));
-    w.wait(Duration::from_secs(15));
-    assert_eq!(ended(&w).len(), 136, "unconfirmed releases do not stop the others");
+    w.wait(Duration::from_secs(20));
+    assert_eq!(ended(&w).len(), 168, "unconfirmed releases do not stop the others");
 }
 
 #[test]
 fn a_lost_connection_gives_up_its_place_at_once_and_only_once() {
     let mut w = World::new();
-    let settings = Arc::new(Settings { connections: 68, ..Settings::default() });
-    // Tries 69 clients, and returns the connections of those that are admitted.
+    let settings = Arc::new(Settings { connections: 36, ..Settings::default() });
+    // Tries 37 clients, and returns the connections of those that are admitted.
     let fill = |w: &mut World, prefix: &str| {
         let mut admitted = Vec::new();
-        for client in (0..69).map(|n| format!("{prefix}{n}")) {
+        for client in (0..37).map(|n| format!("{prefix}{n}")) {
             let limited = Admitted { settings: settings.clone(), ..World::admitted(&client) };
             let conn = w.open();
             w.packet(conn, Version::V5, &Packet::Connect(Box::new(Connect::new(Version::V5, &client))));
@@ -285,7 +285,7 @@ fn a_lost_connection_gives_up_its_place_at_once_and_only_once() {
     let fleet = fill(&mut w, "old");
     let waiting: Vec<_> = fleet.into_iter().filter(|conn| w.core.waits_to_end(w.now, *conn)).collect();
     assert_eq!(waiting.len(), 4);
-    assert_eq!(fill(&mut w, "new").len(), 4, "the driver has yet to report the other 64 as closed");
+    assert_eq!(fill(&mut w, "new").len(), 4, "the driver has yet to report the other 32 as closed");
 
     w.wait(Duration::from_secs(5));
     for conn in waiting {

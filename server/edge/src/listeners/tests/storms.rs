@@ -15,7 +15,7 @@ impl World {
     async fn backlog(&self) -> Vec<TcpStream> {
         self.fake.stall_claims();
         let mut clients = Vec::new();
-        for number in 0..250 {
+        for number in 0..200 {
             let mut client = self.tcp(Transport::Tcp).await;
             client.write_all(&bytes(&[connect(&format!("device-{number}"))])).await.unwrap();
             clients.push(client);
