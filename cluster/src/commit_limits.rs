@@ -24,10 +24,10 @@ const LEAST: usize = 2;
 const UNLIMITED: usize = 32;
 /// A limit is also lifted after so long without a commit.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(10);
-/// A commit is late if it takes twice as long as its shard's shortest one, plus this. The shortest one allows for the
-/// distance and the disks.
+/// A commit is late if it takes longer than twice its shard's fastest commit plus this margin. Comparing with the fastest
+/// commit keeps network distance and slow disks from counting as load.
 const SLACK: Duration = Duration::from_millis(50);
-/// The shortest time rises by this share of the time that passes, so that it follows a network that has changed.
+/// The remembered time of the fastest commit grows by 4 ms a second, so that it adapts when the network gets slower.
 const SHORTEST_RISES: f64 = 0.004;
 /// A commit that is late by this much probably has no majority. It no longer holds up other shards.
 const STALLED_AFTER: Duration = Duration::from_secs(1);
@@ -183,8 +183,8 @@ impl Leader {
         self.limit >= UNLIMITED || self.commits.values().filter(counts).count() < self.limit
     }
 
-    /// Returns whether the shard has to wait. A broker for which no other shard waits gets one extra commit, so a quiet
-    /// broker waits only for its own.
+    /// Returns whether the shard has to wait. A broker with nothing else waiting may exceed the limit by one commit, so a
+    /// quiet broker skips the queue.
     fn queue(&mut self, group: GroupId, shard: &mut Shard, brokers: impl Iterator<Item = BrokerId>) -> bool {
         for broker in brokers {
             if !self.turns.has_items(broker) && !self.extra.contains_key(&broker) {
