@@ -34,6 +34,9 @@ pub trait Services: Send + Sync + 'static {
     /// The client of a token that was checked before and is still valid. Takes no longer than handling a packet. `None`
     /// for all other tokens, which [`Services::authenticate`] checks.
     fn recognise(&self, request: &AuthRequest) -> Option<Admitted>;
+    /// The broker and client ID of a credential that this node knows, although it may no longer be valid. That is quicker
+    /// than [`Services::recognise`].
+    fn bearer(&self, request: &AuthRequest) -> Option<(BrokerId, ClientId)>;
     /// Checks a token off this thread, then posts [`super::Mail::Authenticated`].
     fn authenticate(self: Arc<Self>, answer: Arc<Mailbox>, conn: ConnKey, request: AuthRequest);
     /// Logs a refusal, and keeps it for administrators.

@@ -86,6 +86,17 @@ impl Movable {
         Ok(())
     }
 
+    /// Reads what has arrived at a parked socket. Returns 0 if that is nothing, or after an error: the first read after
+    /// [`Movable::attach`] then finds out what has happened. The bytes are not [charged](Charge::received).
+    pub fn read_parked(&mut self, buf: &mut [u8]) -> usize {
+        self.parked.as_mut().and_then(|socket| io::Read::read(socket, buf).ok()).unwrap_or(0)
+    }
+
+    /// The socket, while it has no runtime.
+    pub fn as_parked(&self) -> Option<&std::net::TcpStream> {
+        self.parked.as_ref()
+    }
+
     /// See [`probe`].
     pub fn probe(&self, patience: Duration) -> io::Result<()> {
         self.socket.as_ref().map_or(Ok(()), |socket| probe(socket, patience))

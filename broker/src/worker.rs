@@ -1,10 +1,12 @@
 //! A worker: a thread with its own single-threaded runtime. It owns its sockets and its [`Core`], and performs the
 //! core's effects.
 
+mod arrivals;
 mod clients;
 mod due;
 mod feeds;
 mod mail;
+mod parked;
 mod programs;
 mod ready;
 mod turns;

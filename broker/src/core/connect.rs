@@ -10,6 +10,7 @@ use super::clients::{Client, Clients, Credentials, Durable};
 use super::end::NO_MEMORY;
 use super::gates::{GateId, Waiting};
 use super::home::CUT_OFF;
+use super::parking::Parked;
 use super::read::Fault;
 use super::refusals::OTHER_OWNER;
 use super::tenants::{of_session, of_will};
@@ -86,16 +87,24 @@ impl Core {
     ) {
         // The client may be gone by now.
         let Some(version) = self.clients.authenticating(key).map(|connect| connect.version) else { return };
-        match result {
-            Ok(admitted) if !view.serves_broker(admitted.broker) => self.pass_on(key, admitted, out),
-            Ok(admitted) if self.gates.closed(GateId::Connects, admitted.broker).is_some() => {
+        match (result, self.take_unparked(key)) {
+            (Ok(admitted), _) if !view.serves_broker(admitted.broker) => self.pass_on(key, admitted, out),
+            (Ok(admitted), Some(Parked { refusal: Some(ending), .. })) => {
+                self.note_refused_connect(key, Some(admitted.broker), &admitted.client, ending);
+                self.end_all_naming_others(vec![(key, ending)], view, out);
+            }
+            (Ok(admitted), Some(parked)) => {
+                self.clients.listen(key);
+                self.request_claim(now, key, admitted, parked.epoch_at_arrival(now), out);
+            }
+            (Ok(admitted), None) if self.gates.closed(GateId::Connects, admitted.broker).is_some() => {
                 let shard = self.feeds.shard_of(admitted.broker, &admitted.client);
                 self.gates.wait(now, GateId::Connects, admitted.broker, Waiting::Connection(key), Some(shard));
                 self.clients.queue(now, key, admitted);
             }
-            Ok(admitted) => self.request_claim(now, key, admitted, None, out),
+            (Ok(admitted), None) => self.request_claim(now, key, admitted, None, out),
             // Whoever has checked the credential knows why, and has noted the refusal.
-            Err(reason) => self.fault(key, Fault::Refuse(Ending::with(reason, "not admitted"), version), out),
+            (Err(reason), _) => self.fault(key, Fault::Refuse(Ending::with(reason, "not admitted"), version), out),
         }
     }
 

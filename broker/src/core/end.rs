@@ -280,6 +280,7 @@ impl Core {
     /// The node stops serving: ends all connections. `greeting`: including those that have sent no CONNECT.
     pub(super) fn stop_serving(&mut self, greeting: bool, reason: ReasonCode, view: &dyn View, out: &mut Vec<Effect>) {
         let ending = Ending::with(reason, "the node stops serving");
+        self.parking.refuse_all(ending);
         let all: Vec<_> = self.clients.to_end(greeting).into_iter().map(|key| (key, ending)).collect();
         self.end_all_naming_others(all, view, out);
     }

@@ -9,6 +9,15 @@ pub struct ConnKey {
     pub generation: u32,
 }
 
+/// A [parked](super::Core::park) client of this worker. An old key matches nothing, even if its slot is used again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ParkedKey {
+    /// Slot among the parked clients.
+    pub index: u32,
+    /// Different for each client that has used the slot.
+    pub generation: u32,
+}
+
 /// A route's index in the worker's table, with [`TO_SHARD`] if it leads to a shard.
 pub type RouteIndex = u16;
 

@@ -36,6 +36,7 @@ mod ingest;
 mod inputs;
 mod keys;
 mod overdrafts;
+mod parking;
 mod pause;
 mod publish;
 mod read;
@@ -86,8 +87,9 @@ pub use self::hook::{HookMessage, ProgramPublish, Verdict};
 use self::ingest::Ingests;
 pub use self::ingest::{IngestBatch, Logged};
 pub use self::inputs::{Effect, Input, Via};
-pub use self::keys::ConnKey;
+pub use self::keys::{ConnKey, ParkedKey};
 use self::overdrafts::Overdrafts;
+use self::parking::Parking;
 pub use self::pause::PAUSED;
 pub use self::refusals::{Attempt, Refusal};
 pub use self::retain::Retaining;
@@ -126,6 +128,7 @@ pub struct Core {
     overdrafts: Overdrafts,
     // State that only one of the other modules uses.
     feeds: Feeds,
+    parking: Parking,
     wills: Wills,
     events: Events,
     notices: Notices,
@@ -190,6 +193,7 @@ impl Core {
             room: Room::new(None),
             overdrafts: Overdrafts::default(),
             feeds,
+            parking: Parking::default(),
             wills: Wills::default(),
             events: Events::default(),
             notices: Notices::default(),

@@ -38,6 +38,7 @@ mod limits_of_queues;
 mod memory;
 mod model;
 mod pages;
+mod parking;
 mod pause;
 mod pubacks;
 mod qos2;

@@ -8,6 +8,7 @@ use rookery_base::ids::BrokerId;
 
 use super::clients::{EXPIRED, UNACCEPTED};
 use super::keys::FOR_SHARDS;
+use super::turns::still_waits;
 use super::{ConnKey, Core, Effect, Settings, View, Work};
 use crate::mqtt::codec::ReasonCode;
 use crate::mqtt::session::Ending;
@@ -87,7 +88,10 @@ impl Core {
         if self.gates.is_unused() {
             return;
         }
-        self.stats.backlog = self.gates.tick(now, view.targets(), |gate, key| self.clients.awaits_turn(gate, key));
+        if now >= self.lenient_until {
+            self.parking.refuse_overdue(now);
+        }
+        self.stats.backlog = self.gates.tick(now, view.targets(), still_waits(&self.clients, &self.parking));
         if self.stats.backlog.waiters(Work::Connects) > 0 {
             self.clients.note_epochs(|broker, client| view.known_epoch(broker, client));
         }

@@ -3,7 +3,9 @@
 use rookery_base::clock::Moment;
 use rookery_base::ids::BrokerId;
 
+use super::clients::Clients;
 use super::gates::{GateId, Turn, Waiting};
+use super::parking::Parking;
 use super::{Core, Effect};
 
 /// The worker buffers the unprocessed input of each waiting publisher. It shortens its reads to keep the total near this
@@ -11,6 +13,15 @@ use super::{Core, Effect};
 const UNREAD_BYTES: usize = 4 << 20;
 /// The shortest read.
 const LEAST_READ_BYTES: usize = 4 << 10;
+
+/// Tells those who still wait at a gate from those who have left.
+pub(super) fn still_waits(clients: &Clients, parking: &Parking) -> impl Fn(GateId, Waiting) -> bool {
+    |gate, who| match who {
+        Waiting::Connection(key) => clients.awaits_turn(gate, key),
+        Waiting::Parked(key) => parking.waits(key),
+        Waiting::HeldMessages => true,
+    }
+}
 
 impl Core {
     #[inline]
@@ -23,7 +34,7 @@ impl Core {
     #[inline(never)]
     fn give_due_turns(&mut self, now: Moment, out: &mut Vec<Effect>) {
         while let Some(Turn { gate, broker, who }) =
-            self.gates.begin_turn(now, |gate, key| self.clients.awaits_turn(gate, key))
+            self.gates.begin_turn(now, still_waits(&self.clients, &self.parking))
         {
             match who {
                 Waiting::Connection(key) if gate == GateId::Connects => self.on_turn_to_connect(now, key, out),
@@ -32,6 +43,7 @@ impl Core {
                     self.clients.end_wait_for_turn(key);
                     self.resume(now, key, out);
                 }
+                Waiting::Parked(key) => self.on_turn_of_parked(now, key),
                 Waiting::HeldMessages => self.publish_ready_of(now, broker, out),
             }
         }

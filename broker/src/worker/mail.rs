@@ -8,6 +8,7 @@ use rookery_base::small_map::SmallMap;
 use rookery_shard::worker_api::{ClusterEvent, FeedEvent, Holder};
 
 use super::Shared;
+use super::arrivals::Arrival;
 use super::turns::Turns;
 use crate::core::{Input, Passed, Via, origin};
 use crate::mailbox::Mail;
@@ -32,22 +33,18 @@ impl Turns {
         shared.config.progress.fetch_add(1, Ordering::Relaxed);
         match item {
             Mail::Cluster(event) => on_cluster(shared, event),
-            Mail::Adopt { mut incoming, from, server_name, is_default, proxy_certified, transport, spent } => {
-                if let Err(error) = incoming.attach() {
-                    return tracing::warn!(%error, "a new connection cannot be served");
-                }
-                let accepted = Moment(shared.config.clock.now().0.saturating_sub(spent));
-                let key = shared.core.borrow_mut().open(accepted, from, server_name, transport);
-                if is_default {
-                    shared.core.borrow_mut().named_by_default(key);
-                }
-                if let Some(name) = proxy_certified {
-                    shared.core.borrow_mut().certified_by_proxy(key, name);
-                }
-                if let Some(certificates) = incoming.certificates() {
-                    shared.core.borrow_mut().certified(key, certificates);
-                }
-                self.adopt(key, incoming);
+            Mail::Adopt { incoming, from, server_name, is_default, proxy_certified, transport, spent } => {
+                let (accepted, read) = (Moment(shared.now().0.saturating_sub(spent)), Box::default());
+                self.arrive(Arrival {
+                    incoming,
+                    from,
+                    server_name,
+                    is_default,
+                    proxy_certified,
+                    transport,
+                    accepted,
+                    read,
+                });
             }
             Mail::AdoptLocal { stream, from, transport, admitted } => {
                 let now = shared.config.clock.now();
@@ -85,7 +82,7 @@ impl Turns {
             Mail::Pause(broker) => shared.step(Input::Pause(broker)),
             Mail::HasPrograms { broker, answer } => answer(shared.core.borrow().has_programs(broker)),
             Mail::Reconfigured { broker, settings } => shared.step(Input::Reconfigured { broker, settings }),
-            Mail::CloseAll { reason } => shared.step(Input::CloseAll { reason }),
+            Mail::CloseAll { reason } => self.close_all(reason),
             Mail::Redirect { most, answer } => {
                 shared.step(Input::Redirect { most });
                 answer(shared.core.borrow().claimants());

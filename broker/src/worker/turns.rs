@@ -3,6 +3,7 @@
 //! Waking a thread takes more CPU time than delivering a message. So a sleeping worker stores its state in its mailbox. A
 //! lightly loaded worker that sends it a small batch uses that state to deliver the batch itself.
 
+use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -18,7 +19,9 @@ use tokio::runtime::Handle;
 use tokio::task::{coop, yield_now};
 use tokio::time::{Sleep, sleep, timeout};
 
+use super::arrivals::Arrival;
 use super::due::Alarm;
+use super::parked::ParkedSockets;
 use super::ready::Ready;
 use super::{Input, PROGRESS_EVERY, Shared, Stats};
 use crate::core::ConnKey;
@@ -43,6 +46,9 @@ pub(crate) struct Turns {
     pub(super) shared: Shared,
     /// By the slots of their keys.
     connections: Vec<Option<Served>>,
+    /// New connections that may be parked.
+    pub(super) arrivals: VecDeque<Arrival>,
+    pub(super) parked: ParkedSockets,
     pub(super) mail: Vec<Mail>,
     ready: Ready,
     /// The reason code for clients, once [`Mail::Stop`] has come.
@@ -105,8 +111,8 @@ impl Drop for Owner {
 
 impl Turns {
     pub(super) fn new(shared: Shared) -> Box<Self> {
-        let (connections, mail, ready) = Default::default();
-        Box::new(Self { shared, connections, mail, ready, stop: None, runtime: Handle::current() })
+        let (connections, arrivals, parked, mail, ready) = Default::default();
+        Box::new(Self { shared, connections, arrivals, parked, mail, ready, stop: None, runtime: Handle::current() })
     }
 
     /// Takes turns until [`Mail::Stop`] has come, and the sockets are closed.
@@ -134,6 +140,7 @@ impl Turns {
         // Only a timer that was polled can end, and a busy worker never sleeps.
         if poll_fn(|cx| Poll::Ready(ticker.next.as_mut().poll(cx).is_ready())).await {
             ticker.tick(&self.shared);
+            self.parked.tick();
         }
         self.shared.own_mailbox().take(&mut self.mail, &mut self.ready.woken);
         let is_quiet = self.mail.len() + self.ready.len() <= FEW_CONNECTIONS;
@@ -141,7 +148,10 @@ impl Turns {
         self.sweep();
         // A stopping worker also closes the connections that this mail has brought.
         if has_mail && let Some(reason) = self.stop {
-            self.shared.step(Input::CloseAll { reason });
+            self.close_all(reason);
+        }
+        if self.has_arrivals() {
+            self.serve_arrivals();
         }
         let input_before = self.shared.input_bytes.get();
         let sockets = self.choose_sockets();
@@ -177,7 +187,12 @@ impl Turns {
     }
 
     fn has_work(&self) -> bool {
-        self.due() + self.ready.len() > 0 || self.shared.needs_flush() || !self.shared.own_mailbox().is_empty()
+        self.ready.len() > 0 || self.has_work_left() || !self.shared.own_mailbox().is_empty()
+    }
+
+    /// Whether something that was handled has consequences that are still to be carried out.
+    fn has_work_left(&self) -> bool {
+        self.due() > 0 || self.shared.needs_flush() || self.has_arrivals()
     }
 
     fn serve_next_due(&mut self) {
@@ -228,7 +243,7 @@ impl Turns {
         let _timers_and_tasks = runtime.enter();
         self.sweep();
         (0..FEW_CONNECTIONS).for_each(|_| self.serve_next_due());
-        self.due() == 0 && !self.shared.needs_flush()
+        !self.has_work_left()
     }
 
     /// Applies changes of filters on another thread, unless they would overtake mail or other work. Returns whether it did.
@@ -240,7 +255,7 @@ impl Turns {
     async fn wind_down(&mut self, ticker: &mut Ticker) {
         let mailbox = self.shared.mailbox();
         let all_closed = async {
-            while self.shared.core.borrow().connections() > 0 || self.shared.needs_flush() {
+            while self.shared.core.borrow().connections() > 0 || self.has_work_left() {
                 if self.has_work() {
                     yield_now().await;
                 } else {

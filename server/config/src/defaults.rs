@@ -355,8 +355,7 @@ pub const FIELDS: &[Field] = &[
         kind: Kind::Integer { min: 50, max: 2000, unit: "milliseconds" },
         default: "250",
         doc: "Under overload, the node admits as much work as the cluster finishes in this time, plus the round trips \
-              between nodes. For connects, the time counts three times. Other clients wait. Raise it if a sync of \
-              the disks takes longer than a quarter of it.",
+              between nodes. Other clients wait. Raise it if a sync of the disks takes longer than a quarter of it.",
     },
     Field {
         key: "limits.sys_interval",

@@ -32,6 +32,7 @@ const HANDLERS: &[&str] = &[
     "from_shard",
     "roster",
     "home",
+    "parking",
     "connect",
     "ingest",
     "publish",

@@ -87,6 +87,9 @@ impl Clients {
     }
 }
 
+/// Refuses a CONNECT that has waited too long for its turn.
+pub const TOO_MANY_AT_ONCE: Ending = Ending::with(ReasonCode::SERVER_BUSY, "too many clients are connecting at once");
+
 /// How long a CONNECT may wait for its turn, and then for its claim. If the client has sent more, the end of its socket
 /// cannot be seen, so it may have given up long ago.
 pub(super) fn longest_wait(conn: &Conn) -> Duration {
@@ -107,7 +110,7 @@ fn overdue(conn: &Conn, now: Moment, wall: UnixMillis, serving: bool) -> Option<
         }
         Phase::Queued(queued) => {
             let late = now.since(queued.since) >= longest_wait(conn);
-            return late.then_some(Ending::with(ReasonCode::SERVER_BUSY, "too many clients are connecting at once"));
+            return late.then_some(TOO_MANY_AT_ONCE);
         }
         Phase::Claiming(claiming) => {
             let late = now.since(claiming.since) >= longest_wait(conn) + CLAIM_GRACE;

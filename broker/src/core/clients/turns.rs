@@ -14,7 +14,7 @@ use crate::core::view::Admitted;
 
 /// After this wait, the client may have given up unnoticed and be served elsewhere. Its claim must not displace that
 /// connection (R5).
-const MAY_HAVE_LEFT: Duration = Duration::from_secs(5);
+pub const MAY_HAVE_LEFT: Duration = Duration::from_secs(5);
 /// So many SUBSCRIBEs and UNSUBSCRIBEs, within so many seconds of CONNACK, are a part of connecting.
 const FIRST_REQUESTS: u8 = 8;
 const FIRST_SECONDS: u64 = 5;
@@ -57,6 +57,14 @@ impl Clients {
             other => other,
         };
         (conn.presence, conn.listens) = (None, true);
+        self.mark_dirty(key);
+    }
+
+    /// The client has waited for its turn elsewhere, and may give up at any moment.
+    pub fn listen(&mut self, key: ConnKey) {
+        if let Some(conn) = self.conn_mut(key) {
+            conn.listens = true;
+        }
         self.mark_dirty(key);
     }
 

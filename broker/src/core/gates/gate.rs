@@ -10,11 +10,12 @@ use rookery_base::quota::{Ticket, Window};
 
 use super::share::Share;
 use super::{GateId, Waiting};
-use crate::core::keys::ConnKey;
 use crate::core::stats::Overload;
 
 /// A broker without work in flight passes until the common window is full so many times over.
 const RESERVE: usize = 2;
+/// The window of a broker that has more urgent work.
+const SLOWED_WINDOW: usize = 4;
 
 #[derive(Debug)]
 pub(super) struct Gate {
@@ -86,15 +87,27 @@ impl Gate {
         }
     }
 
-    /// A client has left after its turn, and before the answer.
-    pub fn note_given_up(&mut self, now: Moment, broker: BrokerId) {
+    /// A client has left at or after its turn, and before the answer.
+    pub fn note_given_up(&mut self, now: Moment, broker: BrokerId, waited: Option<Duration>) {
         if let Some(own) = self.shares.get_mut(&broker).filter(|own| own.waiters() > 0) {
-            own.note_given_up(now);
+            own.note_given_up(now, waited);
         }
     }
 
-    /// Takes a waiter of the next broker that has room.
-    pub fn next(&mut self, now: Moment, still_waits: impl Fn(ConnKey) -> bool) -> Option<(BrokerId, Waiting)> {
+    /// A CONNECT was in flight for so long.
+    pub fn note_delay(&mut self, broker: BrokerId, delay: Duration) {
+        if let Some(own) = self.shares.get_mut(&broker) {
+            own.note_delay(delay);
+        }
+    }
+
+    /// Takes a waiter of the next broker that has room. Those in `slowed` have room for only [`SLOWED_WINDOW`].
+    pub fn next(
+        &mut self,
+        now: Moment,
+        slowed: &[BrokerId],
+        still_waits: impl Fn(Waiting) -> bool,
+    ) -> Option<(BrokerId, Waiting)> {
         if !self.window.has_room() {
             return None;
         }
@@ -102,7 +115,8 @@ impl Gate {
             let broker = self.ring.pop_front()?;
             let Some(share) = self.shares.get_mut(&broker) else { continue };
             let before = share.waiters();
-            let next = share.pop(now, &still_waits);
+            let is_held = share.window.in_flight() >= SLOWED_WINDOW && slowed.contains(&broker);
+            let next = if is_held { None } else { share.pop(now, &still_waits) };
             self.waiters -= before - share.waiters();
             if share.waiters() > 0 {
                 self.ring.push_back(broker);
@@ -130,7 +144,7 @@ impl Gate {
         self.shares.is_empty()
     }
 
-    pub fn tick(&mut self, now: Moment, target: Duration, still_waits: impl Fn(ConnKey) -> bool) {
+    pub fn tick(&mut self, now: Moment, target: Duration, still_waits: impl Fn(Waiting) -> bool) {
         self.window.expire(now, target);
         self.shares.retain(|_, share| {
             share.tick(now, target, &still_waits);

@@ -3,6 +3,7 @@
 //! is read from them meanwhile. PURE.
 
 mod gate;
+mod patience;
 mod share;
 mod waiters;
 
@@ -16,7 +17,8 @@ use rookery_base::mutants::Mutant;
 use rookery_base::quota::Ticket;
 
 use self::gate::Gate;
-use super::keys::{ConnKey, RouteIndex};
+use self::share::LEAST_BACKLOG;
+use super::keys::{ConnKey, ParkedKey, RouteIndex};
 use super::stats::{Backlog, Work};
 use crate::mqtt::codec::PacketId;
 
@@ -24,15 +26,9 @@ use crate::mqtt::codec::PacketId;
 pub const PUBLISH_FLOOR: usize = FORWARD_QUANTUM_BYTES;
 /// The same for SUBSCRIBEs and UNSUBSCRIBEs.
 const SUBSCRIBE_FLOOR: usize = 4;
-/// The same for CONNECTs. One that waits for its client's previous connection or will exceeds the target even without load.
-/// The window then shrinks to this floor, at which CONNECTs must still share their commits.
+/// The same for CONNECTs, and for lost connections. A CONNECT takes several commits, and one that waits for its client's
+/// previous connection or will exceeds the target even without load. At this floor, they still share their commits.
 pub const CONNECT_FLOOR: usize = 16;
-/// The same for lost connections. It exceeds the floor for CONNECTs, so that lost connections do not pile up.
-pub const DISCONNECT_FLOOR: usize = 2 * CONNECT_FLOOR;
-
-/// The target delay of CONNECTs and lost connections is so many times that of other work. Each takes several commits in
-/// its shard, and only a wide window lets them share those.
-pub const CONNECT_DELAYS: u32 = 3;
 
 /// Names a gate. Work with different bottlenecks has different gates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -63,8 +59,7 @@ impl GateId {
         match self.work() {
             Work::Publishes => PUBLISH_FLOOR,
             Work::Subscribes => SUBSCRIBE_FLOOR,
-            Work::Connects => CONNECT_FLOOR,
-            Work::Disconnects => DISCONNECT_FLOOR,
+            Work::Connects | Work::Disconnects => CONNECT_FLOOR,
         }
     }
 
@@ -90,6 +85,8 @@ impl GateId {
 pub enum Waiting {
     /// A connection.
     Connection(ConnKey),
+    /// A client whose connection is opened at its turn.
+    Parked(ParkedKey),
     /// The broker's messages from programs and from its hook.
     HeldMessages,
 }
@@ -137,8 +134,7 @@ impl Targets {
     fn of(self, gate: GateId) -> Duration {
         match gate.work() {
             Work::Publishes => self.delay + 2 * self.round_trip,
-            Work::Subscribes => self.delay + 3 * self.round_trip,
-            Work::Connects | Work::Disconnects => CONNECT_DELAYS * self.delay + 3 * self.round_trip,
+            Work::Subscribes | Work::Connects | Work::Disconnects => self.delay + 3 * self.round_trip,
         }
     }
 }
@@ -148,7 +144,13 @@ impl Targets {
 struct Request {
     gate: GateId,
     broker: BrokerId,
-    ticket: Ticket,
+    began: Moment,
+}
+
+impl Request {
+    fn ticket(self) -> Ticket {
+        Ticket::new(self.began, 1)
+    }
 }
 
 /// All gates of a worker.
@@ -205,6 +207,12 @@ impl Gates {
         self.change(gate, |gate| gate.cancel(broker, ticket));
     }
 
+    /// The same, because its client has left. `waited`: for how long, unless the work had begun.
+    pub fn give_up(&mut self, now: Moment, gate: GateId, broker: BrokerId, ticket: Ticket, waited: Option<Duration>) {
+        self.gate(gate).note_given_up(now, broker, waited);
+        self.cancel(gate, broker, ticket);
+    }
+
     fn change(&mut self, id: GateId, change: impl FnOnce(&mut Gate)) {
         let Some(gate) = self.all.get_mut(&id) else { return };
         change(gate);
@@ -215,27 +223,33 @@ impl Gates {
 
     /// A connection's packet has passed the gate, and waits for the cluster.
     pub fn begin_request(&mut self, now: Moment, gate: GateId, broker: BrokerId, request: (ConnKey, Option<PacketId>)) {
-        let ticket = Ticket::new(now, 1);
-        self.begin(now, gate, broker, ticket);
-        self.requests.insert(request, Request { gate, broker, ticket });
+        let begun = Request { gate, broker, began: now };
+        self.begin(now, gate, broker, begun.ticket());
+        self.requests.insert(request, begun);
     }
 
     /// The packet is answered. Does nothing if it has not waited for the cluster.
     pub fn finish_request(&mut self, now: Moment, request: (ConnKey, Option<PacketId>)) {
-        if let Some(Request { gate, broker, ticket }) = self.requests.remove(&request) {
-            self.finish(now, gate, broker, ticket);
+        if let Some(ended) = self.end_request(now, request) {
+            self.finish(now, ended.gate, ended.broker, ended.ticket());
         }
     }
 
     /// The connection has ended.
     pub fn cancel_requests(&mut self, now: Moment, key: ConnKey) {
-        while let Some((&request, &Request { gate, broker, ticket })) =
-            self.requests.range((key, None)..).next().filter(|((of, _), _)| *of == key)
+        while let Some((&request, _)) = self.requests.range((key, None)..).next().filter(|((of, _), _)| *of == key)
+            && let Some(ended) = self.end_request(now, request)
         {
-            self.requests.remove(&request);
-            self.gate(gate).note_given_up(now, broker);
-            self.cancel(gate, broker, ticket);
+            self.give_up(now, ended.gate, ended.broker, ended.ticket(), None);
         }
+    }
+
+    fn end_request(&mut self, now: Moment, request @ (_, packet): (ConnKey, Option<PacketId>)) -> Option<Request> {
+        let ended = self.requests.remove(&request)?;
+        if let Some(gate) = self.all.get_mut(&ended.gate).filter(|_| packet.is_none()) {
+            gate.note_delay(ended.broker, now.since(ended.began));
+        }
+        Some(ended)
     }
 
     /// A lost connection has passed its gate, and its claim is being released.
@@ -259,10 +273,11 @@ impl Gates {
 
     /// Ends the current turn, and begins the next one if a gate has room. `still_waits` is false for connections that
     /// have ended.
-    pub fn begin_turn(&mut self, now: Moment, still_waits: impl Fn(GateId, ConnKey) -> bool) -> Option<Turn> {
+    pub fn begin_turn(&mut self, now: Moment, still_waits: impl Fn(GateId, Waiting) -> bool) -> Option<Turn> {
         self.passing = Passing::Nobody;
         while let Some(&gate) = self.due.first() {
-            if let Some((broker, who)) = self.gate(gate).next(now, |key| still_waits(gate, key)) {
+            let slowed = if gate == GateId::Connects { self.behind_with_ends() } else { Vec::new() };
+            if let Some((broker, who)) = self.gate(gate).next(now, &slowed, |who| still_waits(gate, who)) {
                 self.passing = Passing::First;
                 return Some(Turn { gate, broker, who });
             }
@@ -271,9 +286,20 @@ impl Gates {
         None
     }
 
+    /// The brokers with a backlog of lost connections. Those are ended first: they were admitted earlier, and their clients
+    /// would otherwise take them over one by one, which shares no commits.
+    fn behind_with_ends(&self) -> Vec<BrokerId> {
+        if self.has_backlog(GateId::Disconnects) { self.backlogged(GateId::Disconnects).collect() } else { Vec::new() }
+    }
+
     /// How many connections wait to publish.
     pub fn waiting_publishers(&self) -> usize {
         self.all.range(..GateId::Subscribes).map(|(_, gate)| gate.waiters()).sum()
+    }
+
+    /// Whether the queues of all brokers together are long.
+    pub fn has_backlog(&self, gate: GateId) -> bool {
+        self.all.get(&gate).is_some_and(|gate| gate.waiters() > LEAST_BACKLOG)
     }
 
     /// The brokers with a long queue at the gate.
@@ -287,13 +313,13 @@ impl Gates {
     }
 
     /// Time has passed. Returns who waits.
-    pub fn tick(&mut self, now: Moment, targets: Targets, still_waits: impl Fn(GateId, ConnKey) -> bool) -> Backlog {
+    pub fn tick(&mut self, now: Moment, targets: Targets, still_waits: impl Fn(GateId, Waiting) -> bool) -> Backlog {
         self.targets = targets;
         // Not every release is confirmed. The windows have long forgotten these.
         self.disconnects.retain(|_, (_, began)| now.since(*began) < PUBLISH_TIMEOUT);
         let mut backlog = Backlog::default();
         self.all.retain(|id, gate| {
-            gate.tick(now, targets.of(*id), |key| still_waits(*id, key));
+            gate.tick(now, targets.of(*id), |who| still_waits(*id, who));
             backlog.add(id.work(), gate.waiters(), gate.overload(now));
             if gate.has_waiters() {
                 self.due.insert(*id);

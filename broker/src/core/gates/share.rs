@@ -6,17 +6,15 @@ use rookery_base::clock::Moment;
 use rookery_base::ids::GroupId;
 use rookery_base::quota::Window;
 
+use super::patience::Patience;
 use super::waiters::{Order, Waiters};
 use super::{GateId, Waiting};
-use crate::core::keys::ConnKey;
 
-/// For so long after a connecting client has given up, the newest one is served first.
-const IMPATIENCE: Duration = Duration::from_secs(10);
 /// A broker is overloaded if its clients have had to wait for so long, without a break of [`BREAK`].
 const OVERLOADED_AFTER: Duration = Duration::from_secs(3);
 const BREAK: Duration = Duration::from_secs(1);
 /// A broker has a backlog if its waiters exceed its window, and this number. Fewer would hardly share commits.
-const LEAST_BACKLOG: usize = 32;
+pub(super) const LEAST_BACKLOG: usize = 32;
 /// A run of one shard may fill the window so often.
 const RUN_WINDOWS: usize = 2;
 /// How long an unused share is kept. It saves allocations for brokers with little traffic.
@@ -32,7 +30,8 @@ pub(super) struct Share {
     queue: Waiters,
     /// Whether waiters are let in until the window is full.
     is_filling: bool,
-    newest_first_until: Moment,
+    /// Only while connecting clients give up. Connected clients do not try again, so they keep their order.
+    patience: Option<Patience>,
     /// The first and the last moment of the current period with waiters.
     waited: Option<(Moment, Moment)>,
 }
@@ -45,7 +44,7 @@ impl Share {
             gate,
             queue: Waiters::default(),
             is_filling: false,
-            newest_first_until: Moment::default(),
+            patience: None,
             waited: None,
         }
     }
@@ -65,36 +64,44 @@ impl Share {
 
     /// Takes the next waiter, if there is room. Once the window was full, a part of it must be free first: work that
     /// begins together shares commits and frames.
-    pub fn pop(&mut self, now: Moment, still_waits: impl Fn(ConnKey) -> bool) -> Option<Waiting> {
+    pub fn pop(&mut self, now: Moment, still_waits: impl Fn(Waiting) -> bool) -> Option<Waiting> {
         let free = self.window.size().saturating_sub(self.window.in_flight());
         let has_drained = free * self.gate.refill_parts() >= self.window.size();
         self.is_filling = self.window.has_room() && (self.is_filling || has_drained);
         while self.is_filling {
-            let order = if now < self.newest_first_until { Order::NewestFirst } else { Order::OldestFirst };
-            let who = self.queue.pop(order, RUN_WINDOWS * self.window.size())?;
-            if is_there(who, &still_waits) {
-                return Some(who);
+            let order = match &self.patience {
+                Some(patience) => Order::NewestFirst { at_risk: patience.at_risk(now) },
+                None => Order::OldestFirst,
+            };
+            let waiter = self.queue.pop(&order, RUN_WINDOWS * self.window.size())?;
+            if still_waits(waiter.who) {
+                return Some(waiter.who);
             }
-            self.note_given_up(now);
+            self.note_given_up(now, Some(now.since(waiter.since)));
         }
         None
     }
 
-    /// If clients give up waiting for their CONNACK, the oldest is about to, and its work would be in vain. Connected
-    /// clients do not try again, so they keep their order.
-    pub fn note_given_up(&mut self, now: Moment) {
+    /// See [`Patience::note_given_up`].
+    pub fn note_given_up(&mut self, now: Moment, waited: Option<Duration>) {
         if self.gate == GateId::Connects {
-            self.newest_first_until = now + IMPATIENCE;
+            self.patience.get_or_insert_default().note_given_up(now, waited);
         }
     }
 
-    pub fn tick(&mut self, now: Moment, target: Duration, still_waits: impl Fn(ConnKey) -> bool) {
-        self.window.expire(now, target);
-        let before = self.queue.len();
-        self.queue.retain(|who| is_there(who, &still_waits));
-        if self.queue.len() < before {
-            self.note_given_up(now);
+    /// See [`Patience::note_delay`].
+    pub fn note_delay(&mut self, delay: Duration) {
+        if let Some(patience) = &mut self.patience {
+            patience.note_delay(delay);
         }
+    }
+
+    pub fn tick(&mut self, now: Moment, target: Duration, still_waits: impl Fn(Waiting) -> bool) {
+        self.window.expire(now, target);
+        for waiter in self.queue.take_gone(still_waits) {
+            self.note_given_up(now, Some(now.since(waiter.since)));
+        }
+        self.patience.take_if(|patience| !patience.tick(now));
         if self.waiters() > 0 {
             return self.note_waiting(now);
         }
@@ -111,12 +118,5 @@ impl Share {
 
     pub fn is_unused(&self, now: Moment) -> bool {
         self.waiters() == 0 && self.window.is_unused() && now.since(self.used) >= KEPT
-    }
-}
-
-fn is_there(who: Waiting, still_waits: impl Fn(ConnKey) -> bool) -> bool {
-    match who {
-        Waiting::Connection(key) => still_waits(key),
-        Waiting::HeldMessages => true,
     }
 }

@@ -6,17 +6,17 @@ use rookery_base::quota::STALLED_AFTER;
 use rookery_base::topics::NamedQueue;
 
 use super::*;
-use crate::core::gates::{CONNECT_DELAYS, CONNECT_FLOOR, DISCONNECT_FLOOR, PUBLISH_FLOOR};
+use crate::core::gates::{CONNECT_FLOOR, PUBLISH_FLOOR};
 use crate::testing::{OneShard, SHARD};
 
-const OTHER: BrokerId = BrokerId(10);
-const TICK: Duration = Duration::from_millis(250);
+pub(super) const OTHER: BrokerId = BrokerId(10);
+pub(super) const TICK: Duration = Duration::from_millis(250);
 /// Four messages of this size fill a broker's floor.
 const SIZE: usize = PUBLISH_FLOOR / 4;
 
 impl World {
     /// An authenticated CONNECT. Returns its claim, unless it has to wait.
-    fn arrive(&mut self, broker: BrokerId, client: &str) -> (ConnKey, Option<ClaimRequest>) {
+    pub(super) fn arrive(&mut self, broker: BrokerId, client: &str) -> (ConnKey, Option<ClaimRequest>) {
         let conn = self.open();
         self.packet(conn, Version::V5, &Packet::Connect(Box::new(Connect::new(Version::V5, client))));
         let effects =
@@ -35,11 +35,11 @@ impl World {
         claims(self.grant(&claim.client, claim.nonce, 1))
     }
 
-    fn serve_all(&mut self, claims: &[ClaimRequest]) -> Vec<ClaimRequest> {
+    pub(super) fn serve_all(&mut self, claims: &[ClaimRequest]) -> Vec<ClaimRequest> {
         claims.iter().flat_map(|claim| self.serve(claim)).collect()
     }
 
-    fn wait(&mut self, time: Duration) -> Vec<Effect> {
+    pub(super) fn wait(&mut self, time: Duration) -> Vec<Effect> {
         let ticks = (0..time.as_millis() / TICK.as_millis()).flat_map(|_| {
             self.now = self.now + TICK;
             self.step(Input::Tick)
@@ -88,14 +88,14 @@ impl World {
     }
 }
 
-fn claims(effects: Vec<Effect>) -> Vec<ClaimRequest> {
+pub(super) fn claims(effects: Vec<Effect>) -> Vec<ClaimRequest> {
     effects
         .into_iter()
         .filter_map(|effect| if let Effect::Claim(claim) = effect { Some(claim) } else { None })
         .collect()
 }
 
-fn names(claims: &[ClaimRequest]) -> Vec<&str> {
+pub(super) fn names(claims: &[ClaimRequest]) -> Vec<&str> {
     claims.iter().map(|claim| &*claim.client).collect()
 }
 
@@ -110,7 +110,7 @@ fn connects_are_admitted_in_order_and_as_fast_as_they_are_served() {
     assert_eq!(names(&first), numbered(0..16));
     assert_eq!(w.serve_all(&first[..5]), [], "less than half of the window is free");
     assert_eq!(names(&w.serve(&first[5])), numbered(16..28), "each quick answer makes room for two");
-    assert_eq!(claims(w.wait(CONNECT_DELAYS * ADMISSION_DELAY * 3)), []);
+    assert_eq!(claims(w.wait(ADMISSION_DELAY * 3)), []);
     assert_eq!(w.core.stats.backlog.waiters(Work::Connects), 172);
     assert_eq!(w.serve_all(&first[6..]), [], "slow answers narrow the window");
 }
@@ -156,6 +156,35 @@ fn clients_that_leave_during_their_claims_make_room_for_the_newest() {
 }
 
 #[test]
+fn a_client_that_would_give_up_before_its_answer_is_passed_over_until_it_has_outlasted_the_others() {
+    let mut w = World::new();
+    let (conns, first) = w.storm(B, 100);
+    w.wait(TICK);
+    w.arrive(B, "late");
+    w.wait(5 * TICK);
+    conns[16..].iter().for_each(|&conn| drop(w.step(Input::Closed { conn })));
+    w.wait(TICK);
+    w.arrive(B, "new");
+    w.wait(TICK);
+    assert_eq!(names(&w.serve_all(&first)), ["new"]);
+    assert_eq!(names(&claims(w.wait(Duration::from_secs(1)))), ["late"]);
+}
+
+#[test]
+fn waiting_connects_leave_room_for_a_backlog_of_lost_connections_of_their_broker() {
+    let mut w = World::new();
+    let fleet: Vec<_> = (0..200).map(|n| w.connect(Version::V5, &format!("lost-{n}"))).collect();
+    w.wait(Duration::from_secs(1));
+    let (_, first) = w.storm(B, 100);
+    fleet.iter().for_each(|(conn, _)| _ = w.core.waits_to_end(w.now, *conn));
+    assert_eq!(w.serve_all(&first).len(), 4);
+    assert_eq!(w.storm(OTHER, 8).1.len(), 8);
+
+    fleet.iter().for_each(|(conn, _)| drop(w.step(Input::Closed { conn: *conn })));
+    assert!(claims(w.wait(TICK)).len() > 4);
+}
+
+#[test]
 fn a_storm_of_one_broker_does_not_hold_up_another() {
     let mut w = World::new();
     w.storm(B, 100);
@@ -184,7 +213,7 @@ fn many_brokers_together_are_bounded_too_and_take_turns() {
 fn claims_that_are_never_answered_do_not_stop_other_clients() {
     let mut w = World::new();
     w.storm(B, 100);
-    assert_eq!(names(&claims(w.wait(CONNECT_DELAYS * ADMISSION_DELAY + STALLED_AFTER + TICK))), numbered(16..32));
+    assert_eq!(names(&claims(w.wait(ADMISSION_DELAY + STALLED_AFTER + TICK))), numbered(16..32));
 }
 
 #[test]
@@ -245,32 +274,32 @@ fn lost_connections_end_as_fast_as_their_claims_are_released_and_a_takeover_does
     let mut w = World::new();
     let fleet: Vec<_> = (0..200).map(|n| w.connect(Version::V5, &n.to_string())).collect();
     let waiting: Vec<_> = fleet.iter().filter(|(conn, _)| w.core.waits_to_end(w.now, *conn)).collect();
-    assert_eq!(waiting.len(), 168);
-    let ended = |w: &World| Vec::from_iter((32..200).filter(|n| w.core.closing(fleet[*n].0)));
+    assert_eq!(waiting.len(), 184);
+    let ended = |w: &World| Vec::from_iter((16..200).filter(|n| w.core.closing(fleet[*n].0)));
 
-    for (_, nonce) in &fleet[..10] {
+    for (_, nonce) in &fleet[..5] {
         w.step(Input::Claim(ClaimEvent::Released { nonce: *nonce }));
     }
     w.flush();
     assert!(ended(&w).is_empty(), "less than half of the window is free");
-    w.step(Input::Claim(ClaimEvent::Released { nonce: fleet[10].1 }));
+    w.step(Input::Claim(ClaimEvent::Released { nonce: fleet[5].1 }));
     w.flush();
-    assert_eq!(ended(&w), Vec::from_iter(32..54), "two for each");
+    assert_eq!(ended(&w), Vec::from_iter(16..28), "two for each");
 
     w.step(Input::Claim(ClaimEvent::Revoked { broker: B, client: "199".into(), nonce: fleet[199].1, epoch: Epoch(1) }));
     assert_eq!(ended(&w).last(), Some(&199));
-    w.wait(Duration::from_secs(20));
-    assert_eq!(ended(&w).len(), 168, "unconfirmed releases do not stop the others");
+    w.wait(Duration::from_secs(30));
+    assert_eq!(ended(&w).len(), 184, "unconfirmed releases do not stop the others");
 }
 
 #[test]
 fn a_lost_connection_gives_up_its_place_at_once_and_only_once() {
     let mut w = World::new();
-    let settings = Arc::new(Settings { connections: 36, ..Settings::default() });
-    // Tries 37 clients, and returns the connections of those that are admitted.
+    let settings = Arc::new(Settings { connections: 20, ..Settings::default() });
+    // Tries 21 clients, and returns the connections of those that are admitted.
     let fill = |w: &mut World, prefix: &str| {
         let mut admitted = Vec::new();
-        for client in (0..37).map(|n| format!("{prefix}{n}")) {
+        for client in (0..21).map(|n| format!("{prefix}{n}")) {
             let limited = Admitted { settings: settings.clone(), ..World::admitted(&client) };
             let conn = w.open();
             w.packet(conn, Version::V5, &Packet::Connect(Box::new(Connect::new(Version::V5, &client))));
@@ -285,7 +314,7 @@ fn a_lost_connection_gives_up_its_place_at_once_and_only_once() {
     let fleet = fill(&mut w, "old");
     let waiting: Vec<_> = fleet.into_iter().filter(|conn| w.core.waits_to_end(w.now, *conn)).collect();
     assert_eq!(waiting.len(), 4);
-    assert_eq!(fill(&mut w, "new").len(), 4, "the driver has yet to report the other 32 as closed");
+    assert_eq!(fill(&mut w, "new").len(), 4, "the driver has yet to report the other 16 as closed");
 
     w.wait(Duration::from_secs(5));
     for conn in waiting {
@@ -298,7 +327,7 @@ fn a_lost_connection_gives_up_its_place_at_once_and_only_once() {
 #[test]
 fn a_lost_member_of_a_group_or_consumer_of_a_queue_does_not_wait() {
     let mut w = World::new();
-    let fleet: Vec<_> = (0..DISCONNECT_FLOOR).map(|n| w.connect(Version::V5, &n.to_string()).0).collect();
+    let fleet: Vec<_> = (0..CONNECT_FLOOR).map(|n| w.connect(Version::V5, &n.to_string()).0).collect();
     let subscriber = w.subscribed("subscriber", "t", QoS::AtLeastOnce);
     let member = w.subscribed_by(World::admitted("member"), "$share/g/t");
     let jobs = NamedQueue {

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use rookery_base::clock::{SharedClock, UnixMillis};
 use rookery_base::consensus::SharedConsensus;
 use rookery_base::headroom::Headroom;
-use rookery_base::ids::BrokerId;
+use rookery_base::ids::{BrokerId, ClientId};
 use rookery_broker::core::{Admitted, AuthRequest};
 use rookery_metadata::{Metadata, State};
 use tokio::runtime::Handle;
@@ -100,6 +100,17 @@ impl Admission {
             self.verifier.recognise(state, expected, token, now, may_check).ok_or(Denied::Unknown)
         };
         self.check(request, false, known).ok()
+    }
+
+    /// The broker and client ID of a credential that this node knows. One that the cluster has issued may no longer be valid.
+    pub fn bearer(&self, request: &AuthRequest) -> Option<(BrokerId, ClientId)> {
+        // The key of an ingest puts a prefix before the client's ID.
+        let text = request.password.as_deref().filter(|text| !str::from_utf8(text).is_ok_and(is_ingest_key));
+        match text.and_then(|text| self.verifier.bearer(&self.metadata.view(), text)) {
+            Some(owner) if request.client_id.is_empty() => Some(owner),
+            Some((broker, _)) => Some((broker, request.client_id.as_str().into())),
+            None => self.recognise(request).map(|admitted| (admitted.broker, admitted.client)),
+        }
     }
 
     /// Checks a credential on a thread for handshakes. The caller bounds how many run at a time.

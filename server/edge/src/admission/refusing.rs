@@ -4,7 +4,7 @@ use rookery_broker::core::{Applicant, Attempt, AuthRequest};
 use rookery_broker::mqtt::codec::ReasonCode;
 
 use super::Admission;
-use crate::auth::{Denied, Reason, owner_of_password};
+use crate::auth::{Denied, Reason};
 use crate::refusals::{Kind, Refusal};
 
 impl Admission {
@@ -18,7 +18,7 @@ impl Admission {
     /// Takes note of a refused credential. Returns the code for the CONNACK.
     pub fn refuse(&self, request: &AuthRequest, denied: &Denied) -> ReasonCode {
         let (state, AuthRequest { server_name, from, is_default, .. }) = (self.metadata.view(), request);
-        let known = |text| self.verifier.bearer(text).or_else(|| owner_of_password(&state, text));
+        let known = |text| self.verifier.bearer(&state, text);
         let (broker, owner) = request.password.as_deref().and_then(known).unzip();
         let has_no_broker = broker.or_else(|| self.broker_named(server_name.as_deref())).is_none();
         let (kind, why) = match denied {

@@ -201,13 +201,14 @@ impl Verifier {
         Some(verified)
     }
 
-    /// The client ID of a remembered token, even if the token is no longer valid. For the log.
-    pub fn bearer(&self, token: &[u8]) -> Option<(BrokerId, ClientId)> {
-        self.0
-            .cache
-            .lock()
-            .get(&sha256(token))
-            .map(|signed| (signed.verified.broker, signed.verified.client_id.clone()))
+    /// The broker and client ID of a password or a remembered token, even if it is no longer valid.
+    pub fn bearer(&self, state: &State, token: &[u8]) -> Option<(BrokerId, ClientId)> {
+        let hash = sha256(token);
+        if let Some(found) = state.stored(&hash) {
+            return Some((found.grant.broker, found.client.clone()));
+        }
+        let signed = self.0.cache.lock().get(&hash)?;
+        Some((signed.verified.broker, signed.verified.client_id.clone()))
     }
 
     /// The broker whose key a token names. Nothing is verified.

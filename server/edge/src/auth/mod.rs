@@ -53,8 +53,8 @@ pub use logins::{
 };
 pub(crate) use logins::{claim, signed_claims};
 pub use passwords::{
-    DELETED_AT_ONCE, Seed, deletion, is_stored_revoked, issued_passwords, new_passwords, owner_of_password,
-    start_of_hash, stored_id, stored_named, unusable, with_id,
+    DELETED_AT_ONCE, Seed, deletion, is_stored_revoked, issued_passwords, new_passwords, start_of_hash, stored_id,
+    stored_named, unusable, with_id,
 };
 pub use revoking::{Revoked, Unrevocable, is_client_revoked, revocable, revoked_client, stored};
 pub use sealing::{

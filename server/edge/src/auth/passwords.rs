@@ -2,7 +2,6 @@
 //! allow). They have IDs like tokens, so they are revoked in the same way.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use ring::hmac;
 use rookery_base::clock::UnixMillis;
@@ -133,11 +132,6 @@ pub(super) fn id_of_text(state: &State, broker: BrokerId, text: &str) -> Option<
 /// Whether some broker has a stored credential with this text.
 pub(super) fn is_password_of_any(state: &State, text: &str) -> bool {
     state.stored(&sha256(text.as_bytes())).is_some()
-}
-
-/// The broker and client that this password belongs to, even if the password is no longer valid. For the log.
-pub fn owner_of_password(state: &State, password: &[u8]) -> Option<(BrokerId, Arc<str>)> {
-    state.stored(&sha256(password)).map(|found| (found.grant.broker, found.client.clone()))
 }
 
 /// Whether the text can be a stored credential. A token has dots.

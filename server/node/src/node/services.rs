@@ -262,6 +262,10 @@ impl Services for NodeServices {
         self.admission.recognise(request)
     }
 
+    fn bearer(&self, request: &AuthRequest) -> Option<(BrokerId, ClientId)> {
+        self.admission.bearer(request)
+    }
+
     fn authenticate(self: Arc<Self>, answer: Arc<Mailbox>, conn: ConnKey, request: AuthRequest) {
         self.admission.clone().check_later(answer, conn, request, false);
     }

@@ -171,7 +171,7 @@ fn wills_are_paced_for_each_broker_unless_a_connection_waits_for_them() {
         view.firing.insert((key, Epoch(1)), Bytes::new());
     }
     let actions = check(&mut leader, 250, &view, &meta);
-    assert_eq!(begun(&leader, &actions), Vec::from_iter((0..64).map(|n| device(1, n)).chain([device(2, 0)])));
+    assert_eq!(begun(&leader, &actions), Vec::from_iter((0..32).map(|n| device(1, n)).chain([device(2, 0)])));
 
     view.awaited_wills.insert(device(1, 1999));
     let actions = check(&mut leader, 500, &view, &meta);
@@ -179,5 +179,5 @@ fn wills_are_paced_for_each_broker_unless_a_connection_waits_for_them() {
 
     view.firing.remove(&(device(1, 0), Epoch(1)));
     let actions = check(&mut leader, 750, &view, &meta);
-    assert_eq!(begun(&leader, &actions), [device(1, 64), device(1, 65)]);
+    assert_eq!(begun(&leader, &actions), [device(1, 32), device(1, 33)]);
 }

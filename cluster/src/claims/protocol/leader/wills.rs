@@ -16,9 +16,9 @@ use super::Action;
 const MAX_IN_PROGRESS: usize = 1024;
 /// Wills of one broker that may always be in progress. Beyond that, admission control paces them (R21). With fewer,
 /// wills fall behind the connections that are admitted, and the returning clients have to wait for them.
-const FLOOR: usize = 64;
-/// A will takes up to so many steps, each with a delay like that of a publish.
-const STEPS: u32 = 4;
+const FLOOR: usize = 32;
+/// A will takes up to so many steps, each with a delay like that of a publish: storing its time, publishing, confirming.
+const STEPS: u32 = 3;
 
 /// Identifies a will: its shard, the client, and the epoch of the connection that left it.
 pub type Name = (GroupId, ClaimKey, Epoch);

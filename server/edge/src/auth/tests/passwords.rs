@@ -85,7 +85,7 @@ fn it_says_what_a_token_says() {
     assert_eq!(world.client_of(&issued, after(3600)), Err(Denied::Expired));
     assert_eq!(world.verify(Some(A), &issued.token), Err(Denied::OtherBroker));
     assert_eq!(world.verify(None, &issued.token.to_uppercase()), Err(Denied::UnknownPassword));
-    assert_eq!(owner_of_password(&world.state, issued.token.as_bytes()), Some((B, "c".into())));
+    assert_eq!(Verifier::new().bearer(&world.state, issued.token.as_bytes()), Some((B, "c".into())));
     world.apply(CommandBody::DeleteBroker { id: B });
     assert_eq!(verified.still_admitted(&world.state, NOW), Err(Denied::NoBroker));
     assert_eq!(world.verify(None, &issued.token), Err(Denied::UnknownPassword));

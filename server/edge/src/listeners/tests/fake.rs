@@ -241,6 +241,10 @@ impl Services for Fake {
         request.client_id.starts_with("known").then(|| self.admitted(&request.client_id))
     }
 
+    fn bearer(&self, request: &AuthRequest) -> Option<(BrokerId, ClientId)> {
+        self.recognise(request).map(|admitted| (admitted.broker, admitted.client))
+    }
+
     fn authenticate(self: Arc<Self>, answer: Arc<Mailbox>, conn: ConnKey, request: AuthRequest) {
         {
             let mut state = self.state.lock();

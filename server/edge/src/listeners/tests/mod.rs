@@ -4,6 +4,7 @@ mod fake;
 mod frames;
 mod memory;
 mod opening;
+mod parked;
 mod pem;
 mod pings;
 mod proxied;

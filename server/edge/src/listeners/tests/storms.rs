@@ -12,7 +12,7 @@ const HANDSHAKE_RECORD: u8 = 22;
 
 impl World {
     /// Connects clients whose claims get no answer.
-    async fn backlog(&self) -> Vec<TcpStream> {
+    pub(super) async fn backlog(&self) -> Vec<TcpStream> {
         self.fake.stall_claims();
         let mut clients = Vec::new();
         for number in 0..200 {

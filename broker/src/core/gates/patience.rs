@@ -1,0 +1,124 @@
+//! How long a broker's connecting clients wait before they give up, and who can therefore still be served in time.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use rookery_base::clock::Moment;
+
+/// How long the broker's clients count as impatient after one has given up.
+const REMEMBERED: Duration = Duration::from_secs(10);
+/// The resolution of waits.
+const STEP: Duration = Duration::from_millis(250);
+/// Hang-ups are noticed late, so the timeout is near the shortest waits. One in so many may be shorter, for other reasons.
+const OUTLIERS: u32 = 20;
+/// At this many waits, the counts are halved. So newer waits weigh more.
+const MOST_WAITS: u32 = 1024;
+/// The timeout may be so much longer than its estimate, which lacks the time in the listener's backlog.
+const MOST_ERROR: Duration = Duration::from_millis(1500);
+/// A client that has waited for less is always worth a try.
+const FRESH: Duration = Duration::from_millis(750);
+
+/// Exists while clients give up.
+#[derive(Debug, Default)]
+pub(super) struct Patience {
+    last_given_up: Moment,
+    /// How many clients were found gone after each number of steps.
+    waits: BTreeMap<u32, u32>,
+    /// The estimate of the clients' timeout, as of the last tick.
+    timeout: Option<Duration>,
+    /// The longest time from turn to CONNACK. It decays with each CONNECT.
+    slowest: Duration,
+}
+
+impl Patience {
+    /// `waited` is `None` for a client that had its turn.
+    pub fn note_given_up(&mut self, now: Moment, waited: Option<Duration>) {
+        self.last_given_up = now;
+        if let Some(waited) = waited {
+            *self.waits.entry(waited.div_duration_f32(STEP) as u32).or_default() += 1;
+        }
+    }
+
+    /// A CONNECT was in flight for so long after its turn.
+    pub fn note_delay(&mut self, delay: Duration) {
+        self.slowest = delay.max(self.slowest * 31 / 32);
+    }
+
+    /// Returns whether clients still give up.
+    pub fn tick(&mut self, now: Moment) -> bool {
+        let total: u32 = self.waits.values().sum();
+        let mut shorter = 0;
+        let first_usual = self.waits.iter().find(|(_, count)| {
+            shorter += **count;
+            shorter > total / OUTLIERS
+        });
+        self.timeout = first_usual.map(|(steps, _)| STEP * *steps);
+        if total >= MOST_WAITS {
+            self.waits.values_mut().for_each(|count| *count /= 2);
+        }
+        now.since(self.last_given_up) < REMEMBERED
+    }
+
+    /// Clients that arrived in this period would give up before their CONNACK. Earlier ones have outlasted the timeout.
+    pub fn at_risk(&self, now: Moment) -> Range<Moment> {
+        let Some(timeout) = self.timeout else { return Moment::default()..Moment::default() };
+        // A client's timer starts before its CONNECT arrives.
+        let too_long = (timeout * 9 / 10).saturating_sub(self.slowest).max(FRESH);
+        let outlasted = (timeout + MOST_ERROR.min(timeout / 2)).max(too_long);
+        Moment(now.0.saturating_sub(outlasted))..Moment(now.0.saturating_sub(too_long))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: Moment = Moment(Duration::from_secs(100));
+
+    fn give_up(patience: &mut Patience, millis: impl IntoIterator<Item = u64>) {
+        millis.into_iter().for_each(|waited| patience.note_given_up(NOW, Some(Duration::from_millis(waited))));
+        assert!(patience.tick(NOW));
+    }
+
+    /// The waits at which clients are passed over, in milliseconds.
+    fn passed_over(patience: &Patience) -> Range<u128> {
+        let arrivals = patience.at_risk(NOW);
+        NOW.since(arrivals.end).as_millis()..NOW.since(arrivals.start).as_millis()
+    }
+
+    #[test]
+    fn the_timeout_is_found_among_late_reports_and_a_few_early_hang_ups() {
+        let mut patience = Patience::default();
+        give_up(&mut patience, (5000..8000).step_by(10).chain([10, 20, 900]));
+        assert_eq!(passed_over(&patience), 4500..6500);
+    }
+
+    #[test]
+    fn slow_connects_leave_less_time_to_wait_until_quick_ones_follow() {
+        let mut patience = Patience::default();
+        give_up(&mut patience, [5000]);
+        patience.note_delay(Duration::from_secs(3));
+        assert_eq!(passed_over(&patience).start, 1500);
+        patience.note_delay(Duration::from_secs(9));
+        assert_eq!(passed_over(&patience).start, FRESH.as_millis());
+        (0..200).for_each(|_| patience.note_delay(Duration::from_millis(500)));
+        assert_eq!(passed_over(&patience).start, 4000);
+    }
+
+    #[test]
+    fn a_client_that_hangs_up_at_once_makes_nobody_wait() {
+        let mut patience = Patience::default();
+        give_up(&mut patience, [100]);
+        assert!(passed_over(&patience).is_empty());
+    }
+
+    #[test]
+    fn the_estimate_follows_a_new_timeout_and_ends_when_nobody_gives_up() {
+        let mut patience = Patience::default();
+        give_up(&mut patience, [2000; 1000]);
+        (0..10).for_each(|_| give_up(&mut patience, [10_000; 1000]));
+        assert_eq!(passed_over(&patience), 9000..11_500);
+        assert!(!patience.tick(NOW + REMEMBERED));
+    }
+}
