@@ -20,12 +20,13 @@ impl Storm {
         let world = World::within(budgets.clone(), &on_loopback(), 1, Settings::default(), Bounds::new(1000));
         let backlog = world.backlog().await;
         until(|| world.sum(|stats| stats.connections_opened) == backlog.len() as u64).await;
+        until(|| budgets.stats().unauthenticated == 0).await;
         Self { world, budgets, backlog }
     }
 
     /// Connects a client whose first bytes are there before its worker looks. Returns when the worker has taken it.
     async fn arrive(&self, packets: &[Packet]) -> TcpStream {
-        let (resume, paused) = std::sync::mpsc::channel::<()>();
+        let (resume, paused) = std::sync::mpsc::sync_channel::<()>(1);
         let (tell, is_paused) = tokio::sync::oneshot::channel();
         self.world.workers[0].mailbox().post(Mail::Sync(Box::new(move || _ = (tell.send(()), paused.recv()))));
         within(is_paused).await.unwrap();
@@ -62,6 +63,7 @@ async fn r21_a_parked_client_is_served_and_one_that_hangs_up_gets_no_connection(
     assert!(is_closed(&mut leaves).await);
     storm.end().await;
     assert_eq!(within(stays.read_u8()).await.unwrap(), CONNACK);
+    until(|| storm.opened() > 0).await;
     assert_eq!(storm.opened(), 1);
 }
 
