@@ -42,8 +42,8 @@ fn parse(comm: &str, schedstat: &str) -> Option<ThreadTime> {
 
 /// The most time that one thread has wanted between two readings.
 ///
-/// The times of the threads named `pool` are also added up and divided by `size`. Their tasks move to another thread
-/// whenever one blocks, so no single thread shows the pool's load.
+/// The times of the threads named `pool` are also added up and divided by `size`. When one of them blocks, another
+/// takes over its tasks, so only the sum shows how busy the pool is.
 pub fn busiest(before: &ThreadTimes, now: &ThreadTimes, (pool, size): (&str, u32)) -> Duration {
     let (mut most, mut of_pool) = (Duration::ZERO, Duration::ZERO);
     for (id, thread) in now.iter().filter(|_| !before.is_empty()) {

@@ -33,7 +33,7 @@ pub(super) struct Parked {
     generation: u32,
     broker: BrokerId,
     since: Moment,
-    /// The last epoch of its shard that this node knew at that time.
+    /// The latest epoch of the client's shard that this node knew when the client arrived.
     epoch: Epoch,
     has_sent_more: bool,
     /// Its room in the gate's window, once it has its turn.
@@ -115,7 +115,7 @@ impl Core {
         Some(key)
     }
 
-    /// A parked client has sent more than its CONNECT. That hides the end of its socket, so it may not wait as long.
+    /// A parked client has sent more than its CONNECT. The unread bytes would hide a hang-up, so it gets a shorter time limit.
     pub fn parked_has_sent_more(&mut self, key: ParkedKey) {
         if let Some(parked) = self.parking.get_mut(key) {
             parked.has_sent_more = true;

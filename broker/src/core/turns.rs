@@ -14,7 +14,7 @@ const UNREAD_BYTES: usize = 4 << 20;
 /// The shortest read.
 const LEAST_READ_BYTES: usize = 4 << 10;
 
-/// Tells those who still wait at a gate from those who have left.
+/// Returns a function that checks whether a client is still waiting at a gate.
 pub(super) fn still_waits(clients: &Clients, parking: &Parking) -> impl Fn(GateId, Waiting) -> bool {
     |gate, who| match who {
         Waiting::Connection(key) => clients.awaits_turn(gate, key),

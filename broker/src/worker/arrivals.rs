@@ -13,7 +13,7 @@ use crate::core::{AuthRequest, Input, ParkedKey, Transport};
 use crate::mqtt::codec::{Connect, Packet, ReasonCode, Sender, decode, split};
 use crate::transport::Incoming;
 
-/// Most clients that one turn parks, and most that it unparks. Other sockets must not wait for a whole fleet.
+/// One turn parks at most this many clients, and unparks at most as many, so that a storm does not delay other sockets.
 const PER_TURN: usize = 32;
 
 /// A connection from a listener, as in [`Mail::Adopt`](crate::Mail::Adopt).

@@ -286,8 +286,8 @@ impl Gates {
         None
     }
 
-    /// The brokers with a backlog of lost connections. Those are ended first: they were admitted earlier, and their clients
-    /// would otherwise take them over one by one, which shares no commits.
+    /// The brokers with a backlog of lost connections. Ending those in batches takes fewer commits than letting each
+    /// returning client take over its old connection.
     fn behind_with_ends(&self) -> Vec<BrokerId> {
         if self.has_backlog(GateId::Disconnects) { self.backlogged(GateId::Disconnects).collect() } else { Vec::new() }
     }

@@ -54,7 +54,7 @@ impl Share {
     /// Whether the shard should write a file soon.
     ///
     /// Shards fill up at the same rate. If all wrote their files at once, commits would lack CPU time and disk for seconds.
-    /// So this shard waits for another that is writing, unless usage exceeds 150% of the budget.
+    /// So only one shard writes at a time, unless memory use exceeds 150% of the budget.
     pub(super) fn is_large(&self) -> bool {
         let is_behind_another = !self.is_freeing && self.budget.freeing.load(Ordering::Relaxed) > 0;
         let slack = if is_behind_another { self.budget.bytes / 2 } else { 0 };
