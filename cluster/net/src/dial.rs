@@ -21,7 +21,7 @@ use super::book::Book;
 use super::counted::{Counted, Traffic};
 use super::relay::{self, Asked};
 use super::tuning::SILENCE;
-use super::ways::{Way, Ways};
+use super::ways::Ways;
 use super::{BoxStream, Purpose, SharedDistances, SharedNet};
 use crate::pki::NodeTls;
 
@@ -196,20 +196,15 @@ impl Dialer {
     async fn open(&self, peer: NodeId, purpose: Purpose) -> io::Result<BoxStream> {
         let mut turns = self.turns.subscribe();
         loop {
-            let way = self.ways(|ways| ways.way(peer));
-            let mut opened = pin!(async {
-                match way {
-                    Way::Direct => self.connect(peer).await,
-                    Way::Through(relay) => self.through(relay, peer, purpose).await,
-                }
-            });
+            let path = self.ways(|ways| ways.path(peer));
+            let mut opened = pin!(self.along(path.as_deref(), purpose));
             let mut late = pin!(sleep(self.patience(peer)));
             let mut told = false;
             loop {
                 tokio::select! {
                     biased;
                     opened = &mut opened => return opened,
-                    Ok(()) = turns.changed() => if self.ways(|ways| ways.way(peer)) != way { break },
+                    Ok(()) = turns.changed() => if self.ways(|ways| ways.path(peer)) != path { break },
                     () = &mut late, if !told => {
                         told = true;
                         self.suspect(peer);
@@ -230,22 +225,28 @@ impl Dialer {
 
     /// A connection to `peer` by way of `relay`.
     pub(super) async fn through(&self, relay: NodeId, peer: NodeId, purpose: Purpose) -> io::Result<BoxStream> {
-        let name = self.tls.server_name(relay).map_err(io::Error::other)?;
-        let tcp = self.connect(relay).await?;
-        let mut stream = TlsConnector::from(self.tls.relay_client_config()).connect(name, tcp).await?;
-        relay::ask(&mut stream, Asked::new(peer, purpose)).await?;
-        Ok(Box::pin(stream))
+        let path = self.ways(|ways| ways.path_through(relay, peer));
+        self.along(path.as_deref(), purpose).await
     }
 
-    /// Nodes that may reach `peer`, the nearest first.
+    /// A connection to the last node of `path`. Each relay is asked over the connection that those before it carry.
+    async fn along(&self, path: Option<&[NodeId]>, purpose: Purpose) -> io::Result<BoxStream> {
+        let Some(path @ [first, later @ ..]) = path else { return Err(io::ErrorKind::HostUnreachable.into()) };
+        let mut bytes = self.connect(*first).await?;
+        for (relay, next) in path.iter().zip(later) {
+            let name = self.tls.server_name(*relay).map_err(io::Error::other)?;
+            let mut stream = TlsConnector::from(self.tls.relay_client_config()).connect(name, bytes).await?;
+            relay::ask(&mut stream, Asked::new(*next, purpose)).await?;
+            bytes = Box::pin(stream);
+        }
+        Ok(bytes)
+    }
+
+    /// See [`Ways::relays`]. Of those with equally long paths, the nearest comes first.
     pub(super) fn relays(&self, peer: NodeId) -> Vec<NodeId> {
-        let known: Vec<NodeId> = self.book.lock().all().map(|(peer, _)| peer).collect();
-        let ways = self.ways.lock();
-        let able = |node: &NodeId| *node != peer && ways.way(*node) == Way::Direct && !ways.is_lost(*node);
-        let mut relays: Vec<NodeId> = known.into_iter().filter(able).collect();
-        let distances = self.distances.lock();
-        relays.sort_by_key(|node| (distances.of(*node).map_or(Duration::MAX, |it| it.round_trip), *node));
-        relays
+        let mut known: Vec<NodeId> = self.book.lock().all().map(|(peer, _)| peer).collect();
+        known.sort_by_cached_key(|node| self.distances.lock().of(*node).map_or(Duration::MAX, |it| it.round_trip));
+        self.ways(|ways| ways.relays(peer, known))
     }
 
     /// Why no connection reaches `peer` at its current address, neither directly nor through another node.

@@ -21,7 +21,7 @@ const LISTEN_EVERY: Duration = Duration::from_millis(500);
 const KNOCKS: u32 = 3;
 /// Nodes that are asked at one time to connect to a peer. The first that succeeds is the nearest.
 const ASKED: usize = 3;
-/// Time limit for both connections: from this node to the third node, and from there to the peer.
+/// Time limit for the whole path to the peer.
 const ASKED_FOR: Duration = Duration::from_secs(3);
 /// Connections through a third node stay open for this long after the direct link works again, so that all calls on
 /// them can end.
@@ -74,11 +74,12 @@ pub(super) async fn watch(channels: Weak<TlsPeerChannels>, dialer: Arc<Dialer>) 
 /// Performs what changed; whether connections are left behind that have to end later.
 fn turned(channels: &TlsPeerChannels, dialer: &Dialer, peer: NodeId, turn: Turn) -> bool {
     dialer.turned();
+    let disconnect = || dialer.ways(|ways| ways.behind(peer)).into_iter().for_each(|node| channels.disconnect(node));
     match turn {
         Turn::Relayed(relay) => {
             dialer.stats.broken.fetch_add(1, Ordering::Relaxed);
             tracing::warn!(%peer, %relay, "the network path to node {} is broken; connections to it go through node {}", named(peer), named(relay));
-            channels.disconnect(peer);
+            disconnect();
             false
         }
         Turn::Direct(relay) => {
@@ -89,7 +90,7 @@ fn turned(channels: &TlsPeerChannels, dialer: &Dialer, peer: NodeId, turn: Turn)
         }
         Turn::Lost | Turn::RelayLost => {
             if turn == Turn::RelayLost {
-                channels.disconnect(peer);
+                disconnect();
             }
             let at = dialer.address(peer).unwrap_or_default();
             tracing::info!(%peer, at, "node {} is reached neither directly nor through another node", named(peer));
@@ -150,19 +151,22 @@ async fn ask_around(dialer: &Arc<Dialer>, peer: NodeId) -> Option<(NodeId, BoxSt
         Way::Through(relay) => Some(relay),
         Way::Direct => None,
     };
-    if let Some(relay) = used
-        && let Ok(Ok(stream)) = timeout(dialer.patience(peer), dialer.through(relay, peer, Purpose::Control)).await
-    {
+    let ask = |relay| {
+        let dialer = dialer.clone();
+        async move { (relay, dialer.through(relay, peer, Purpose::Control).await) }
+    };
+    // That node is not given up when it is late, because a path with several relays takes many round trips.
+    let mut asked = JoinSet::from_iter(used.map(ask));
+    if let Ok(Some(Ok((relay, Ok(stream))))) = timeout(dialer.patience(peer), asked.join_next()).await {
         return Some((relay, stream));
     }
+    let most = ASKED + asked.len();
     let mut left = dialer.relays(peer).into_iter().filter(|relay| Some(*relay) != used);
-    let mut asked = JoinSet::new();
     loop {
-        while asked.len() < ASKED
+        while asked.len() < most
             && let Some(relay) = left.next()
         {
-            let dialer = dialer.clone();
-            asked.spawn(async move { (relay, dialer.through(relay, peer, Purpose::Control).await) });
+            asked.spawn(ask(relay));
         }
         match asked.join_next().await? {
             Ok((relay, Ok(stream))) => return Some((relay, stream)),

@@ -3,6 +3,7 @@
 //! How to use [`Ways`]: report every late answer with [`Ways::suspect`]. At [`Ways::next`], perform the checks that
 //! [`Ways::due`] returns, and report each result with [`Ways::found`].
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -20,13 +21,16 @@ const RELAPSE: Duration = Duration::from_secs(60);
 /// Pauses after checks that changed nothing. They grow for a peer that is down.
 const PAUSES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(10));
 
+/// Most relays on one path. When a node of a ring of five fails, its neighbours need two.
+const MOST_RELAYS: usize = 3;
+
 /// How connections to a peer are made.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Way {
     /// To its address.
     #[default]
     Direct,
-    /// Through this node, which reaches it.
+    /// Through this node, which reaches it directly. The way to that node may have a relay too.
     Through(NodeId),
 }
 
@@ -82,12 +86,52 @@ struct Link {
     healed: Option<Moment>,
     /// Whether the peer is reached neither directly nor through another node.
     lost: bool,
+    /// See [`Ways::relays`].
+    tries_long_paths: bool,
 }
 
 impl Ways {
     /// The way to `peer`.
     pub(super) fn way(&self, peer: NodeId) -> Way {
         self.0.get(&peer).map_or(Way::Direct, |link| link.way)
+    }
+
+    /// The nodes that a connection to `peer` passes, from the nearest one to `peer` itself. `None` if the relays are too
+    /// many, or lead in a circle, as concurrent checks can make them.
+    pub(super) fn path(&self, peer: NodeId) -> Option<Vec<NodeId>> {
+        let mut path = vec![peer];
+        while let Way::Through(relay) = self.way(path[0]) {
+            if path.len() > MOST_RELAYS {
+                return None;
+            }
+            path.insert(0, relay);
+        }
+        Some(path)
+    }
+
+    /// The path to `peer` whose last relay is `relay`. `None` if it would be too long, or pass `peer` twice.
+    pub(super) fn path_through(&self, relay: NodeId, peer: NodeId) -> Option<Vec<NodeId>> {
+        let mut path = self.path(relay).filter(|path| path.len() <= MOST_RELAYS && !path.contains(&peer))?;
+        path.push(peer);
+        Some(path)
+    }
+
+    /// `node`, and the peers whose paths pass it.
+    pub(super) fn behind(&self, node: NodeId) -> Vec<NodeId> {
+        let passes = |peer: &NodeId| *peer == node || self.path(*peer).is_some_and(|path| path.contains(&node));
+        self.0.keys().copied().filter(passes).collect()
+    }
+
+    /// Those of `nodes` that may reach `peer`, in the order in which to ask them: short paths first. A check has time for
+    /// only a few, so every other check of a lost peer begins with the long paths.
+    pub(super) fn relays(&self, peer: NodeId, mut nodes: Vec<NodeId>) -> Vec<NodeId> {
+        let hops = |node: &NodeId| self.path_through(*node, peer).map(|path| path.len());
+        nodes.retain(|node| hops(node).is_some() && !self.is_lost(*node));
+        match self.0.get(&peer) {
+            Some(link) if link.lost && link.tries_long_paths => nodes.sort_by_key(|node| Reverse(hops(node))),
+            _ => nodes.sort_by_key(hops),
+        }
+        nodes
     }
 
     /// All peers that are reached through another node, and which.
@@ -186,6 +230,7 @@ impl Link {
             self.rest(now);
             // The peer may have returned during the check. Then no answer is late, and nothing else would find that out.
             self.due = Some(self.rest);
+            self.tries_long_paths = !self.lost || !self.tries_long_paths;
             return (!std::mem::replace(&mut self.lost, true)).then_some(turn);
         };
         if self.way == Way::Direct {
@@ -255,6 +300,42 @@ mod tests {
         while setup.check(|_| WORKS).unwrap().1 != Some(Turn::Direct(RELAY)) {}
         assert!(setup.now.since(healed) >= STEADY && setup.now.since(healed) <= STEADY + 2 * TRY_AGAIN);
         assert_eq!((setup.ways.way(PEER), setup.ways.next()), (Way::Direct, None));
+    }
+
+    /// Each pair is a peer and its relay.
+    fn relayed(pairs: &[(u64, u64)]) -> Ways {
+        let link = |relay| Link { way: Way::Through(NodeId(relay)), ..Link::default() };
+        Ways(pairs.iter().map(|&(peer, relay)| (NodeId(peer), link(relay))).collect())
+    }
+
+    #[test]
+    fn a_path_has_up_to_three_relays() {
+        let ways = relayed(&[(3, 2), (4, 3), (5, 4)]);
+        assert_eq!(ways.path(NodeId(2)).unwrap(), [NodeId(2)]);
+        assert_eq!(ways.path(NodeId(5)).unwrap(), [2, 3, 4, 5].map(NodeId));
+        assert_eq!(ways.path_through(NodeId(4), NodeId(6)).unwrap(), [2, 3, 4, 6].map(NodeId));
+        assert_eq!(ways.path_through(NodeId(5), NodeId(6)), None);
+    }
+
+    #[test]
+    fn a_relay_has_the_peers_behind_it_that_are_reached_through_it() {
+        assert_eq!(relayed(&[(3, 2), (4, 3), (5, 4), (6, 2)]).behind(NodeId(3)), [3, 4, 5].map(NodeId));
+    }
+
+    #[test]
+    fn the_checks_of_a_lost_peer_alternate_between_short_and_long_paths() {
+        let mut setup = Setup { ways: relayed(&[(4, 3)]), ..Setup::new() };
+        for expected in [[3, 5, 4], [4, 3, 5], [3, 5, 4], [4, 3, 5]] {
+            assert_eq!(setup.ways.relays(PEER, [2, 3, 4, 5].map(NodeId).into()), expected.map(NodeId));
+            setup.suspect();
+            setup.check(|_| DEAD);
+        }
+    }
+
+    #[test]
+    fn a_path_passes_no_node_twice() {
+        assert_eq!(relayed(&[(3, 2), (4, 3)]).path_through(NodeId(4), NodeId(3)), None);
+        assert_eq!(relayed(&[(3, 4), (4, 3)]).path(NodeId(4)), None);
     }
 
     #[test]

@@ -28,6 +28,7 @@ mod r15_retained;
 mod r16_wills;
 mod r21_admission;
 mod recovery;
+mod relays;
 mod revocations;
 mod sabotage;
 mod scale;

@@ -160,6 +160,18 @@ async fn a_relay_that_dies_is_replaced() {
 }
 
 #[tokio::test]
+async fn the_ends_of_a_line_of_four_nodes_reach_each_other_through_two_relays() {
+    let ca = ca(CLUSTER);
+    let nodes = nodes(&ca, 4).await;
+    let four = &nodes[3];
+    four.net.set([nodes[0].at, nodes[1].at]);
+    nodes[2].net.set([nodes[0].at]);
+    four.channels.suspect(NodeId(2));
+    assert_eq!(tokio::time::timeout(std::time::Duration::from_secs(60), answered(four)).await, Ok(Some(4)));
+    assert_eq!(four.channels.relayed(), [(NodeId(1), NodeId(2)), (NodeId(2), NodeId(3))]);
+}
+
+#[tokio::test]
 async fn a_relay_lets_nobody_in_who_is_no_member() {
     let ca = ca(CLUSTER);
     let nodes = nodes(&ca, 3).await;
