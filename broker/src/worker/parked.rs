@@ -93,13 +93,10 @@ impl ParkedSockets {
     }
 }
 
-/// A device may send CONNECT and PUBLISH, and close its socket without waiting. It has not given up.
+/// A device may send CONNECT and PUBLISH, and close or reset its socket without waiting. It has not given up.
 fn explain(socket: &TcpStream, events: PollFlags) -> Option<Probe> {
     if events.is_empty() {
         return None;
-    }
-    if events.contains(PollFlags::ERR) {
-        return Some(Probe::Left);
     }
     match socket.peek(&mut [0]) {
         Ok(1..) => Some(Probe::SentMore),

@@ -79,6 +79,18 @@ async fn r21_the_message_of_a_device_that_does_not_wait_for_its_connack_is_publi
 }
 
 #[tokio::test]
+async fn r21_the_message_of_a_parked_device_that_resets_its_socket_is_published() {
+    let storm = Storm::new().await;
+    let mut parked = storm.arrive(&[connect("known-parked")]).await;
+    parked.set_nodelay(true).unwrap();
+    parked.write_all(&bytes(&[publish()])).await.unwrap();
+    parked.set_zero_linger().unwrap();
+    drop(parked);
+    storm.end().await;
+    until(|| storm.world.sum(|stats| stats.publishes_received) == 1).await;
+}
+
+#[tokio::test]
 async fn a_stopping_worker_answers_its_parked_clients() {
     let storm = Storm::new().await;
     let mut parked = storm.arrive(&[connect("known-parked")]).await;
