@@ -8,14 +8,12 @@ use rookery_base::clock::Moment;
 use rookery_base::ids::{BrokerId, GroupId};
 use rookery_base::quota::{Ticket, Window};
 
-use super::share::Share;
+use super::share::{Load, Share};
 use super::{GateId, Waiting};
 use crate::core::stats::Overload;
 
 /// A broker without work in flight passes until the common window is full so many times over.
 const RESERVE: usize = 2;
-/// The window of a broker that has more urgent work.
-const SLOWED_WINDOW: usize = 4;
 
 #[derive(Debug)]
 pub(super) struct Gate {
@@ -101,11 +99,11 @@ impl Gate {
         }
     }
 
-    /// Takes a waiter of the next broker that has room. Those in `slowed` have room for only [`SLOWED_WINDOW`].
+    /// Takes a waiter of the next broker that has room. See [`Share::pop`] for `lost`.
     pub fn next(
         &mut self,
         now: Moment,
-        slowed: &[BrokerId],
+        lost: impl Fn(BrokerId) -> Load,
         still_waits: impl Fn(Waiting) -> bool,
     ) -> Option<(BrokerId, Waiting)> {
         if !self.window.has_room() {
@@ -115,8 +113,7 @@ impl Gate {
             let broker = self.ring.pop_front()?;
             let Some(share) = self.shares.get_mut(&broker) else { continue };
             let before = share.waiters();
-            let is_held = share.window.in_flight() >= SLOWED_WINDOW && slowed.contains(&broker);
-            let next = if is_held { None } else { share.pop(now, &still_waits) };
+            let next = share.pop(now, lost(broker), &still_waits);
             self.waiters -= before - share.waiters();
             if share.waiters() > 0 {
                 self.ring.push_back(broker);
@@ -136,8 +133,12 @@ impl Gate {
         self.waiters > 0
     }
 
+    pub fn load(&self, broker: BrokerId) -> Load {
+        self.shares.get(&broker).map_or(Load::Idle, Share::load)
+    }
+
     pub fn backlogged(&self) -> impl Iterator<Item = BrokerId> {
-        self.shares.iter().filter(|(_, share)| share.is_backlogged()).map(|(broker, _)| *broker)
+        self.shares.iter().filter(|(_, share)| share.load() == Load::Backlogged).map(|(broker, _)| *broker)
     }
 
     pub fn is_unused(&self) -> bool {

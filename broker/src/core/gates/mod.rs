@@ -17,7 +17,7 @@ use rookery_base::mutants::Mutant;
 use rookery_base::quota::Ticket;
 
 use self::gate::Gate;
-use self::share::LEAST_BACKLOG;
+use self::share::{LEAST_BACKLOG, Load};
 use super::keys::{ConnKey, ParkedKey, RouteIndex};
 use super::stats::{Backlog, Work};
 use crate::mqtt::codec::PacketId;
@@ -276,8 +276,7 @@ impl Gates {
     pub fn begin_turn(&mut self, now: Moment, still_waits: impl Fn(GateId, Waiting) -> bool) -> Option<Turn> {
         self.passing = Passing::Nobody;
         while let Some(&gate) = self.due.first() {
-            let slowed = if gate == GateId::Connects { self.behind_with_ends() } else { Vec::new() };
-            if let Some((broker, who)) = self.gate(gate).next(now, &slowed, |who| still_waits(gate, who)) {
+            if let Some((broker, who)) = self.next_at(now, gate, |who| still_waits(gate, who)) {
                 self.passing = Passing::First;
                 return Some(Turn { gate, broker, who });
             }
@@ -286,10 +285,16 @@ impl Gates {
         None
     }
 
-    /// The brokers with a backlog of lost connections. Ending those in batches takes fewer commits than letting each
-    /// returning client take over its old connection.
-    fn behind_with_ends(&self) -> Vec<BrokerId> {
-        if self.has_backlog(GateId::Disconnects) { self.backlogged(GateId::Disconnects).collect() } else { Vec::new() }
+    fn next_at(&mut self, now: Moment, id: GateId, waits: impl Fn(Waiting) -> bool) -> Option<(BrokerId, Waiting)> {
+        let (mut gate, mut lost) = (None, None);
+        for (&other, it) in &mut self.all {
+            if other == id {
+                gate = Some(it);
+            } else if id == GateId::Connects && other == GateId::Disconnects {
+                lost = Some(&*it);
+            }
+        }
+        gate?.next(now, |broker| lost.map_or(Load::Idle, |lost| lost.load(broker)), waits)
     }
 
     /// How many connections wait to publish.

@@ -1,10 +1,11 @@
 //! How long a broker's connecting clients wait before they give up, and who can therefore still be served in time.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::time::Duration;
 
 use rookery_base::clock::Moment;
+
+use super::waiters::{Order, Pick};
 
 /// How long the broker's clients count as impatient after one has given up.
 const REMEMBERED: Duration = Duration::from_secs(10);
@@ -18,6 +19,12 @@ const MOST_WAITS: u32 = 1024;
 const MOST_ERROR: Duration = Duration::from_millis(1500);
 /// A client that has waited for less is always worth a try.
 const FRESH: Duration = Duration::from_millis(750);
+/// One turn in so many goes to the newest client, so that a few with a much shorter timeout also get in.
+const NEWEST_EVERY: u32 = 16;
+/// So many turns go to the newest for each client that gives up after its turn. That bounds the work that is wasted if the
+/// timeout is overestimated.
+const NEWEST_PER_MISS: u32 = 8;
+const MOST_FOR_NEWEST: u32 = 256;
 
 /// Exists while clients give up.
 #[derive(Debug, Default)]
@@ -29,15 +36,25 @@ pub(super) struct Patience {
     timeout: Option<Duration>,
     /// The longest time from turn to CONNACK. It decays with each CONNECT.
     slowest: Duration,
+    turns: u32,
+    /// So many of the next turns go to the newest clients.
+    turns_for_newest: u32,
 }
 
 impl Patience {
     /// `waited` is `None` for a client that had its turn.
     pub fn note_given_up(&mut self, now: Moment, waited: Option<Duration>) {
         self.last_given_up = now;
-        if let Some(waited) = waited {
-            *self.waits.entry(waited.div_duration_f32(STEP) as u32).or_default() += 1;
+        match waited {
+            Some(waited) => *self.waits.entry(waited.div_duration_f32(STEP) as u32).or_default() += 1,
+            None => self.turns_for_newest = MOST_FOR_NEWEST.min(self.turns_for_newest + NEWEST_PER_MISS),
         }
+    }
+
+    /// A client has got its turn.
+    pub fn note_turn(&mut self) {
+        self.turns = (self.turns + 1) % NEWEST_EVERY;
+        self.turns_for_newest = self.turns_for_newest.saturating_sub(1) + u32::from(self.turns == 0);
     }
 
     /// A CONNECT was in flight for so long after its turn.
@@ -60,18 +77,29 @@ impl Patience {
         now.since(self.last_given_up) < REMEMBERED
     }
 
-    /// Clients that arrived in this period would give up before their CONNACK. Earlier ones have outlasted the timeout.
-    pub fn at_risk(&self, now: Moment) -> Range<Moment> {
-        let Some(timeout) = self.timeout else { return Moment::default()..Moment::default() };
+    /// Who gets the next turn. The newest clients are the least likely to give up. But while the broker
+    /// `loses_connections`, they cost the most, because many must wait for their previous connection or its will.
+    pub fn order(&self, now: Moment, loses_connections: bool) -> Order {
+        let Some(timeout) = self.timeout else { return Order::newest_first() };
         // A client's timer starts before its CONNECT arrives.
         let too_long = (timeout * 9 / 10).saturating_sub(self.slowest).max(FRESH);
         let outlasted = (timeout + MOST_ERROR.min(timeout / 2)).max(too_long);
-        Moment(now.0.saturating_sub(outlasted))..Moment(now.0.saturating_sub(too_long))
+        let at_risk = Moment(now.0.saturating_sub(outlasted))..Moment(now.0.saturating_sub(too_long));
+        let pick = if too_long == FRESH || self.turns_for_newest > 0 {
+            Pick::Newest
+        } else if loses_connections {
+            Pick::OldestWithin(too_long * 2 / 5)
+        } else {
+            Pick::Oldest
+        };
+        Order::InTime { at_risk, pick }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::ops::Range;
+
     use super::*;
 
     const NOW: Moment = Moment(Duration::from_secs(100));
@@ -83,7 +111,7 @@ mod tests {
 
     /// The waits at which clients are passed over, in milliseconds.
     fn passed_over(patience: &Patience) -> Range<u128> {
-        let arrivals = patience.at_risk(NOW);
+        let Order::InTime { at_risk: arrivals, .. } = patience.order(NOW, false) else { panic!("nobody gives up") };
         NOW.since(arrivals.end).as_millis()..NOW.since(arrivals.start).as_millis()
     }
 

@@ -19,6 +19,18 @@ pub(super) const LEAST_BACKLOG: usize = 32;
 const RUN_WINDOWS: usize = 2;
 /// How long an unused share is kept. It saves allocations for brokers with little traffic.
 const KEPT: Duration = Duration::from_secs(5);
+/// The window for CONNECTs while the broker has a backlog of lost connections. Ending those in batches takes fewer commits
+/// than letting each returning client take over its old connection.
+const SLOWED_WINDOW: usize = 4;
+
+/// How much work a broker has at a gate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Load {
+    Idle,
+    /// Some is in flight, or has just finished.
+    Busy,
+    Backlogged,
+}
 
 #[derive(Debug)]
 pub(super) struct Share {
@@ -64,17 +76,25 @@ impl Share {
 
     /// Takes the next waiter, if there is room. Once the window was full, a part of it must be free first: work that
     /// begins together shares commits and frames.
-    pub fn pop(&mut self, now: Moment, still_waits: impl Fn(Waiting) -> bool) -> Option<Waiting> {
+    ///
+    /// `lost`: for CONNECTs, the broker's load of lost connections.
+    pub fn pop(&mut self, now: Moment, lost: Load, still_waits: impl Fn(Waiting) -> bool) -> Option<Waiting> {
+        if lost == Load::Backlogged && self.window.in_flight() >= SLOWED_WINDOW {
+            return None;
+        }
         let free = self.window.size().saturating_sub(self.window.in_flight());
         let has_drained = free * self.gate.refill_parts() >= self.window.size();
         self.is_filling = self.window.has_room() && (self.is_filling || has_drained);
         while self.is_filling {
-            let order = match &self.patience {
-                Some(patience) => Order::NewestFirst { at_risk: patience.at_risk(now) },
-                None => Order::OldestFirst,
+            let order =
+                self.patience.as_ref().map_or(Order::OldestFirst, |patience| patience.order(now, lost != Load::Idle));
+            let waiter = match self.queue.pop(&order, RUN_WINDOWS * self.window.size()) {
+                // Those that are passed over may have a longer timeout than the others, so an idle gate tries one.
+                None if self.window.in_flight() == 0 => self.queue.pop(&Order::newest_first(), 1)?,
+                next => next?,
             };
-            let waiter = self.queue.pop(&order, RUN_WINDOWS * self.window.size())?;
             if still_waits(waiter.who) {
+                self.patience.iter_mut().for_each(Patience::note_turn);
                 return Some(waiter.who);
             }
             self.note_given_up(now, Some(now.since(waiter.since)));
@@ -108,8 +128,14 @@ impl Share {
         self.waited.take_if(|(_, last)| now.since(*last) >= BREAK);
     }
 
-    pub fn is_backlogged(&self) -> bool {
-        self.waiters() > LEAST_BACKLOG.max(self.window.size())
+    pub fn load(&self) -> Load {
+        if self.waiters() > LEAST_BACKLOG.max(self.window.size()) {
+            Load::Backlogged
+        } else if self.window.is_unused() {
+            Load::Idle
+        } else {
+            Load::Busy
+        }
     }
 
     pub fn is_overloaded(&self, now: Moment) -> bool {
@@ -118,5 +144,71 @@ impl Share {
 
     pub fn is_unused(&self, now: Moment) -> bool {
         self.waiters() == 0 && self.window.is_unused() && now.since(self.used) >= KEPT
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rookery_base::quota::Ticket;
+
+    use super::*;
+    use crate::core::keys::ConnKey;
+
+    const NOW: Moment = Moment(Duration::from_secs(100));
+
+    /// Clients give up after 5 s. Each waiter is its wait in milliseconds, which also names it, and its shard.
+    fn impatient(waiters: impl IntoIterator<Item = (u32, u32)>) -> Share {
+        let mut share = Share::new(GateId::Connects);
+        for (waited, shard) in waiters {
+            let who = Waiting::Connection(ConnKey { index: waited, generation: 0 });
+            share.push(Moment(NOW.0 - Duration::from_millis(waited.into())), who, Some(GroupId(shard)));
+        }
+        share.note_given_up(NOW, Some(Duration::from_secs(5)));
+        share.tick(NOW, Duration::from_millis(250), |_| true);
+        share
+    }
+
+    fn turns(share: &mut Share, lost: Load) -> Vec<u32> {
+        let name = |who| if let Waiting::Connection(key) = who { key.index } else { panic!("only connections wait") };
+        std::iter::from_fn(|| share.pop(NOW, lost, |_| true)).map(name).collect()
+    }
+
+    fn twenty_of_one_shard() -> Share {
+        impatient((1..=20).rev().map(|waited| (waited, 1)))
+    }
+
+    #[test]
+    fn runs_leave_out_clients_that_have_just_returned_only_while_connections_are_lost() {
+        let waiters = [(4000, 1), (3500, 2), (3000, 1), (100, 1)];
+        assert_eq!(turns(&mut impatient(waiters), Load::Idle), [4000, 3000, 100, 3500]);
+        assert_eq!(turns(&mut impatient(waiters), Load::Busy), [4000, 3000, 3500, 100]);
+    }
+
+    #[test]
+    fn the_newest_client_gets_a_turn_now_and_then() {
+        assert_eq!(turns(&mut twenty_of_one_shard(), Load::Idle)[14..], [6, 5, 1, 4, 3, 2]);
+    }
+
+    #[test]
+    fn after_a_wasted_turn_the_next_ones_go_to_the_newest() {
+        let mut share = twenty_of_one_shard();
+        share.note_given_up(NOW, None);
+        assert_eq!(turns(&mut share, Load::Idle)[..10], [1, 2, 3, 4, 5, 6, 7, 8, 20, 19]);
+    }
+
+    #[test]
+    fn the_newest_go_first_if_connecting_takes_most_of_the_timeout() {
+        let mut share = twenty_of_one_shard();
+        share.note_delay(Duration::from_secs(4));
+        assert_eq!(turns(&mut share, Load::Idle), Vec::from_iter(1..=20));
+    }
+
+    #[test]
+    fn a_client_that_may_give_up_is_tried_only_with_nothing_in_flight() {
+        let (mut share, other) = (impatient([(4800, 1)]), Ticket::new(NOW, 1));
+        share.window.begin(other);
+        assert!(turns(&mut share, Load::Idle).is_empty());
+        share.window.cancel(other);
+        assert_eq!(turns(&mut share, Load::Idle), [4800]);
     }
 }

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
+use std::time::Duration;
 
 use rookery_base::clock::Moment;
 use rookery_base::ids::GroupId;
@@ -15,20 +16,49 @@ use super::Waiting;
 pub(super) enum Order {
     /// Each run begins with the oldest waiter.
     OldestFirst,
-    /// The shards take turns, and each run begins with the newest waiter of its shard. Those who arrived in the period
-    /// `at_risk` do not pass. Earlier ones pass when no later one waits, the oldest first.
-    NewestFirst { at_risk: Range<Moment> },
+    /// The shards take turns, with the waiters who arrived after the period `at_risk`. Those who arrived in it do not pass.
+    /// Earlier ones pass when no later one waits, the oldest first.
+    InTime { at_risk: Range<Moment>, pick: Pick },
+}
+
+/// Which of a shard's waiters goes next, of those that can be served in time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Pick {
+    Newest,
+    Oldest,
+    /// The oldest, if it arrived at most so long after the first waiter of the run.
+    OldestWithin(Duration),
 }
 
 impl Order {
-    fn takes_as_new(&self, waiter: &Waiter) -> bool {
-        matches!(self, Self::NewestFirst { at_risk } if waiter.since >= at_risk.end)
+    /// Passes nobody over.
+    pub fn newest_first() -> Self {
+        Self::InTime { at_risk: Range::default(), pick: Pick::Newest }
     }
 
-    fn takes_as_old(&self, waiter: &Waiter) -> bool {
+    /// The positions of the waiters that may pass when it is their shard's turn.
+    fn in_time(&self, queue: &VecDeque<Waiter>) -> Range<usize> {
+        match self {
+            Self::OldestFirst => 0..0,
+            Self::InTime { at_risk, .. } => queue.partition_point(|waiter| waiter.since < at_risk.end)..queue.len(),
+        }
+    }
+
+    /// The position of the next one of them. `first`: see [`Run::first`].
+    fn pick(&self, queue: &VecDeque<Waiter>, first: Moment) -> Option<usize> {
+        let Self::InTime { pick, .. } = self else { return None };
+        let mut positions = self.in_time(queue);
+        match *pick {
+            Pick::Newest => positions.next_back(),
+            Pick::Oldest => positions.next(),
+            Pick::OldestWithin(span) => positions.next().filter(|at| queue[*at].since <= first + span),
+        }
+    }
+
+    fn takes_as_oldest(&self, waiter: &Waiter) -> bool {
         match self {
             Self::OldestFirst => true,
-            Self::NewestFirst { at_risk } => waiter.since < at_risk.start,
+            Self::InTime { at_risk, .. } => waiter.since < at_risk.start,
         }
     }
 }
@@ -52,7 +82,8 @@ struct Run {
     shard: Option<GroupId>,
     /// How many more may pass.
     left: usize,
-    is_newest_first: bool,
+    /// In a shard's turn, the arrival of its oldest waiter that could be served in time. `None` in a run of the oldest.
+    first: Option<Moment>,
 }
 
 impl Waiters {
@@ -70,33 +101,32 @@ impl Waiters {
         if let Some(waiter) = self.continue_run(order) {
             return Some(waiter);
         }
-        self.run = self.run_of_newest(order, run_length).or_else(|| self.run_of_oldest(order, run_length))?;
+        self.run = self.run_of_next_shard(order, run_length).or_else(|| self.run_of_oldest(order, run_length))?;
         self.continue_run(order)
     }
 
     fn continue_run(&mut self, order: &Order) -> Option<Waiter> {
         self.run.left = self.run.left.checked_sub(1)?;
         let queue = self.by_shard.get_mut(&self.run.shard)?;
-        let waiter = match self.run.is_newest_first {
-            true if order.takes_as_new(queue.back()?) => queue.pop_back()?,
-            false if order.takes_as_old(queue.front()?) => queue.pop_front()?,
-            _ => return None,
+        let position = match self.run.first {
+            Some(first) => order.pick(queue, first)?,
+            None => order.takes_as_oldest(queue.front()?).then_some(0)?,
         };
         self.len -= 1;
-        Some(waiter)
+        queue.remove(position)
     }
 
     fn run_of_oldest(&self, order: &Order, left: usize) -> Option<Run> {
         let oldest = self.by_shard.iter().filter_map(|(shard, queue)| Some((queue.front()?, *shard)));
-        let (_, shard) = oldest.filter(|(it, _)| order.takes_as_old(it)).min_by_key(|(it, _)| it.since)?;
-        Some(Run { shard, left, is_newest_first: false })
+        let (_, shard) = oldest.filter(|(it, _)| order.takes_as_oldest(it)).min_by_key(|(it, _)| it.since)?;
+        Some(Run { shard, left, first: None })
     }
 
-    fn run_of_newest(&self, order: &Order, left: usize) -> Option<Run> {
-        let with_new = self.by_shard.iter().filter(|(_, queue)| queue.back().is_some_and(|it| order.takes_as_new(it)));
-        let mut shards = with_new.map(|(shard, _)| *shard);
-        let shard = shards.clone().find(|shard| *shard > self.run.shard).or_else(|| shards.next())?;
-        Some(Run { shard, left, is_newest_first: true })
+    fn run_of_next_shard(&self, order: &Order, left: usize) -> Option<Run> {
+        let mut runs = self.by_shard.iter().filter_map(|(&shard, queue)| {
+            order.in_time(queue).next().map(|at| Run { shard, left, first: Some(queue[at].since) })
+        });
+        runs.clone().find(|run| run.shard > self.run.shard).or_else(|| runs.next())
     }
 
     /// Removes those who have left, and frees the queues that are empty.
@@ -117,8 +147,6 @@ impl Waiters {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
     use crate::core::keys::ConnKey;
 
@@ -139,9 +167,9 @@ mod tests {
         Some(key.index)
     }
 
-    fn newest_first(at_risk: Range<u64>) -> Order {
+    fn by_deadline(at_risk: Range<u64>) -> Order {
         let at = |millis| Moment(Duration::from_millis(millis));
-        Order::NewestFirst { at_risk: at(at_risk.start)..at(at_risk.end) }
+        Order::InTime { at_risk: at(at_risk.start)..at(at_risk.end), pick: Pick::OldestWithin(Duration::from_secs(1)) }
     }
 
     fn all(mut waiters: Waiters, order: &Order) -> Vec<u32> {
@@ -157,12 +185,18 @@ mod tests {
     #[test]
     fn those_who_would_give_up_are_passed_over_and_those_who_have_outlasted_them_come_last() {
         let waiters = waiting([(1, 2), (2, 1), (2000, 1), (2001, 4), (4001, 1), (4002, 3), (4003, 1), (4004, 3)]);
-        assert_eq!(all(waiters, &newest_first(1000..3000)), [4003, 4001, 4004, 4002, 1, 2]);
+        assert_eq!(all(waiters, &by_deadline(1000..3000)), [4001, 4003, 4002, 4004, 1, 2]);
+    }
+
+    #[test]
+    fn a_run_leaves_much_later_arrivals_for_the_next_turn_of_its_shard() {
+        let waiters = waiting([(100, 1), (200, 2), (1100, 1), (1101, 1)]);
+        assert_eq!(all(waiters, &by_deadline(0..0)), [100, 1100, 200, 1101]);
     }
 
     #[test]
     fn a_crowded_shard_holds_up_another_for_one_run() {
-        for order in &[Order::OldestFirst, newest_first(0..0)] {
+        for order in &[Order::OldestFirst, Order::newest_first(), by_deadline(0..0)] {
             let mut waiters = waiting([(0, 1), (1, 2)]);
             let ahead = (2..100).position(|millis| {
                 arrive(&mut waiters, millis, 1);
