@@ -122,7 +122,7 @@ impl Ways {
         self.0.keys().copied().filter(passes).collect()
     }
 
-    /// Those of `nodes` that may reach `peer`, in the order in which to ask them: short paths first. A check has time for
+    /// Returns the possible relays to `peer` among `nodes`, sorted with the shortest paths first. A check has time to ask
     /// only a few, so every other check of a lost peer begins with the long paths.
     pub(super) fn relays(&self, peer: NodeId, mut nodes: Vec<NodeId>) -> Vec<NodeId> {
         let hops = |node: &NodeId| self.path_through(*node, peer).map(|path| path.len());

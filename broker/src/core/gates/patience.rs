@@ -19,7 +19,7 @@ const MOST_WAITS: u32 = 1024;
 const MOST_ERROR: Duration = Duration::from_millis(1500);
 /// A client that has waited for less is always worth a try.
 const FRESH: Duration = Duration::from_millis(750);
-/// One turn in so many goes to the newest client, so that a few with a much shorter timeout also get in.
+/// The newest client gets one out of this many turns, so that clients with unusually short timeouts do not starve.
 const NEWEST_EVERY: u32 = 16;
 /// So many turns go to the newest for each client that gives up after its turn. That bounds the work that is wasted if the
 /// timeout is overestimated.

@@ -89,7 +89,7 @@ impl Share {
             let order =
                 self.patience.as_ref().map_or(Order::OldestFirst, |patience| patience.order(now, lost != Load::Idle));
             let waiter = match self.queue.pop(&order, RUN_WINDOWS * self.window.size()) {
-                // Those that are passed over may have a longer timeout than the others, so an idle gate tries one.
+                // A skipped client may have a longer timeout than estimated. With nothing in flight, admit one anyway.
                 None if self.window.in_flight() == 0 => self.queue.pop(&Order::newest_first(), 1)?,
                 next => next?,
             };
@@ -156,7 +156,7 @@ mod tests {
 
     const NOW: Moment = Moment(Duration::from_secs(100));
 
-    /// Clients give up after 5 s. Each waiter is its wait in milliseconds, which also names it, and its shard.
+    /// Clients give up after 5 s. `waiters` are pairs of milliseconds waited and shard. The wait is also the client's key.
     fn impatient(waiters: impl IntoIterator<Item = (u32, u32)>) -> Share {
         let mut share = Share::new(GateId::Connects);
         for (waited, shard) in waiters {
