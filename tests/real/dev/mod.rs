@@ -144,6 +144,8 @@ pub struct Status {
 pub struct Group {
     pub group: u32,
     pub leader: Option<u64>,
+    /// The last log index that the answering node has applied.
+    pub applied: u64,
     pub voters: Vec<u64>,
 }
 

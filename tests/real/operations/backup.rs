@@ -127,6 +127,20 @@ async fn recover(config: &Path, answer: &str) -> Output {
     child.wait_with_output().await.expect("ends")
 }
 
+/// Waits until node `id` has applied every entry that any node has applied so far. An acknowledged message is only on a
+/// majority: a spare follower gets it some 200 ms later.
+async fn catches_up(cluster: &Cluster, id: u64) {
+    let groups_at = async |node| cluster.status(node).await.expect("answers").groups;
+    for node in &cluster.info().nodes {
+        let wanted = groups_at(node.id).await;
+        let has_all = async || {
+            let own = groups_at(id).await;
+            wanted.iter().all(|group| own.iter().any(|it| it.group == group.group && it.applied >= group.applied))
+        };
+        until(&format!("node {id} catches up"), has_all).await.unwrap_or_else(|error| panic!("{error}"));
+    }
+}
+
 #[tokio::test]
 #[ignore = "cluster: starts real nodes"]
 async fn the_last_node_founds_a_new_cluster_with_what_it_has() {
@@ -135,6 +149,7 @@ async fn the_last_node_founds_a_new_cluster_with_what_it_has() {
     // second one.
     let [other, who] = &credentials(&cluster)[..] else { panic!("dev issues two credentials") };
     leave_messages(&cluster, 3, who, other).await;
+    catches_up(&cluster, 3).await;
     let config = cluster.folder().join("node-3.toml");
     let running = recover(&config, "yes\n").await;
     assert!(!running.status.success() && said(&running).contains("in use"), "{running:?}");
