@@ -6,17 +6,18 @@
 mod records;
 
 use std::cell::RefCell;
+use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 
-use bytes::{Buf, BytesMut};
 use rustls::{CommonState, ServerConfig};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use self::records::{Records, UNFINISHED_BYTES};
+use crate::rare::Rare;
 
 /// Most bytes in one read, and most plain bytes in one write.
 const MOST_BYTES: usize = 64 << 10;
@@ -33,7 +34,7 @@ pub struct TlsStream<S> {
     socket: S,
     records: Records,
     /// Plain bytes for which the caller had no room.
-    unread: BytesMut,
+    unread: Rare<VecDeque<u8>>,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> TlsStream<S> {
@@ -42,13 +43,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TlsStream<S> {
     /// # Errors
     /// The client is gone, or is refused with the [`rustls::Error`] inside.
     pub async fn accept(socket: S, config: Arc<ServerConfig>, mut read: Vec<u8>) -> io::Result<Self> {
-        let mut stream = Self { socket, records: Records::new(config).map_err(invalid)?, unread: BytesMut::new() };
-        stream.records.receive(&mut read, |plain| stream.unread.extend_from_slice(plain));
+        let mut stream = Self { socket, records: Records::new(config).map_err(invalid)?, unread: Rare::default() };
+        stream.records.receive(&mut read, |plain| stream.unread.made().extend(plain));
         drop(read);
         loop {
             let sent = poll_fn(|cx| stream.poll_unsent(cx)).await;
             match &stream.records.end {
-                Some(Err(error)) => return Err(invalid(error.clone())),
+                Some(Err(error)) => return Err(invalid(rustls::Error::clone(error))),
                 _ if !stream.state().is_handshaking() => return sent.map(|()| stream),
                 Some(Ok(())) => return Err(io::ErrorKind::UnexpectedEof.into()),
                 None => sent?,
@@ -84,7 +85,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TlsStream<S> {
             self.records.receive(&mut buffer[..at + read], |plain| {
                 let (now, later) = plain.split_at(plain.len().min(into.remaining()));
                 into.put_slice(now);
-                self.unread.extend_from_slice(later);
+                if !later.is_empty() {
+                    self.unread.made().extend(later);
+                }
             });
             Poll::Ready(Ok(()))
         })
@@ -130,18 +133,18 @@ fn invalid(error: rustls::Error) -> io::Error {
 impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for TlsStream<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let room = into.remaining();
-        if !self.unread.is_empty() {
-            let count = room.min(self.unread.len());
-            into.put_slice(&self.unread[..count]);
-            self.unread.advance(count);
-            if self.unread.is_empty() {
-                self.unread = BytesMut::new();
+        if let Some(unread) = self.unread.existing() {
+            let count = room.min(unread.len());
+            into.put_slice(&unread.make_contiguous()[..count]);
+            unread.drain(..count);
+            if unread.is_empty() {
+                self.unread = Rare::default();
             }
         }
         while room > 0 && into.remaining() == room {
             if let Some(end) = self.records.end.clone() {
                 // The alert is sent if the socket has room.
-                return Poll::Ready(end.map_err(invalid).inspect_err(|_| _ = self.poll_unsent(cx)));
+                return Poll::Ready(end.map_err(|error| invalid(*error)).inspect_err(|_| _ = self.poll_unsent(cx)));
             }
             ready!(self.poll_records(cx, into))?;
         }

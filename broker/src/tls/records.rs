@@ -12,18 +12,18 @@ pub(super) const UNFINISHED_BYTES: usize = 64 << 10;
 
 pub(super) struct Records {
     tls: UnbufferedServerConnection,
-    unfinished: Vec<u8>,
+    unfinished: Box<[u8]>,
     /// Records that the socket has yet to take.
     pub(super) unsent: Vec<u8>,
     /// Set once the client has closed, or has made an error. No more records are read then.
-    pub(super) end: Option<Result<(), Error>>,
+    pub(super) end: Option<Result<(), Box<Error>>>,
 }
 
 impl Records {
     pub(super) fn new(config: Arc<ServerConfig>) -> Result<Self, Error> {
         Ok(Self {
             tls: UnbufferedServerConnection::new(config)?,
-            unfinished: Vec::new(),
+            unfinished: Box::default(),
             unsent: Vec::new(),
             end: None,
         })
@@ -44,14 +44,14 @@ impl Records {
         let error = loop {
             match self.step(&mut bytes, &mut plain) {
                 Ok(true) => {}
-                Ok(false) if bytes.len() <= UNFINISHED_BYTES => return self.unfinished = bytes.to_vec(),
+                Ok(false) if bytes.len() <= UNFINISHED_BYTES => return self.unfinished = Box::from(&*bytes),
                 Ok(false) => break InvalidMessage::HandshakePayloadTooLarge.into(),
                 Err(error) => break error,
             }
         };
         // The alert that tells the client why.
         while self.tls.wants_write() && self.step(&mut bytes, &mut |_| {}) == Ok(true) {}
-        self.end = Some(Err(error));
+        self.end = Some(Err(Box::new(error)));
     }
 
     /// Returns whether there may be more to do.

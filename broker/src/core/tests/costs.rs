@@ -5,6 +5,8 @@ use allocation_counter::measure;
 use rookery_shard::worker_api::InterestTable;
 
 use super::*;
+use crate::tls::TlsStream;
+use crate::transport::Movable;
 
 /// How often each thing is done.
 const TIMES: u64 = 1000;
@@ -97,6 +99,12 @@ fn a_client_that_connects_and_subscribes() {
     check("allocations, with those of the test's client", counted.count_total, 66.4);
     check("bytes", counted.bytes_current.unsigned_abs(), 1636.0);
     assert!(size_of::<clients::Client>() <= 640, "the allocator's next size is 768 bytes");
+}
+
+#[test]
+fn the_stream_of_a_tls_client() {
+    let bytes = size_of::<TlsStream<Movable>>();
+    assert!(bytes <= 1280, "it has {bytes} bytes, and the allocator's next size is 1,536");
 }
 
 #[test]
