@@ -11,6 +11,7 @@ use tonic_reflection::pb::v1::server_reflection_client::ServerReflectionClient;
 use tonic_reflection::pb::v1::server_reflection_request::MessageRequest;
 use tonic_reflection::pb::v1::server_reflection_response::MessageResponse;
 use tonic_reflection::pb::v1::{ServerReflectionRequest, ServerReflectionResponse};
+use tonic_reflection::pb::v1alpha;
 
 use super::*;
 
@@ -35,6 +36,20 @@ async fn reflection_lists_the_services() {
     for service in ["Namespaces", "Brokers", "Tokens", "Cluster"] {
         assert!(names.contains(&format!("rookery.admin.v1.{service}")), "{names:?}");
     }
+}
+
+#[tokio::test]
+async fn the_older_version_of_reflection_describes_a_service() {
+    use v1alpha::server_reflection_request::MessageRequest;
+    use v1alpha::server_reflection_response::MessageResponse;
+
+    let world = World::new().await;
+    let ask = MessageRequest::FileContainingSymbol("rookery.admin.v1.Brokers".to_owned());
+    let ask = v1alpha::ServerReflectionRequest { host: String::new(), message_request: Some(ask) };
+    let mut client = v1alpha::server_reflection_client::ServerReflectionClient::new(world.channel.clone());
+    let mut answers = client.server_reflection_info(tokio_stream::iter([ask])).await.unwrap().into_inner();
+    let answer = answers.message().await.unwrap().unwrap();
+    assert!(matches!(answer.message_response, Some(MessageResponse::FileDescriptorResponse(_))), "{answer:?}");
 }
 
 /// A node's certificate, and that of its authority as PEM.

@@ -1,12 +1,16 @@
 //! The services that gRPC tools expect of every server: health and reflection. They need no API token.
 
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
+use axum::routing::any;
 use futures_util::stream::{BoxStream, StreamExt as _, unfold};
+use tonic::codegen::Service as _;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse, health_server};
+use tonic_reflection::pb::{v1, v1alpha};
 use tonic_reflection::server::Builder;
 
 use super::grpc;
@@ -16,19 +20,31 @@ use crate::api::Service;
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 pub(super) fn routes(service: &Service) -> Routes {
-    let routes = Routes::new(grpc!(@tuned health_server::HealthServer::new(Health(service.clone()))));
-    let reflection = || {
+    let health = Routes::new(grpc!(@tuned health_server::HealthServer::new(Health(service.clone()))));
+    // The decoded descriptors take more than a megabyte, and most nodes are never asked for them.
+    let service = service.clone();
+    let reflection = Arc::new(LazyLock::new(move || reflection(&service)));
+    let reflect = any(move |request: axum::extract::Request| Routes::clone(&reflection).call(request));
+    let mut router = health.into_axum_router();
+    for name in [v1::server_reflection_server::SERVICE_NAME, v1alpha::server_reflection_server::SERVICE_NAME] {
+        router = router.route(&format!("/{name}/{{*method}}"), reflect.clone());
+    }
+    router.into()
+}
+
+fn reflection(service: &Service) -> Routes {
+    let builder = || {
         let files =
             [rookery_proto::DESCRIPTORS, tonic_health::pb::FILE_DESCRIPTOR_SET, tonic_types::pb::FILE_DESCRIPTOR_SET];
         let builder = files.into_iter().fold(Builder::configure(), Builder::register_encoded_file_descriptor_set);
         let names = service.0.catalog.grpc.iter().map(|it| it.name).chain([health_server::SERVICE_NAME]);
         names.fold(builder, Builder::with_service_name)
     };
-    match (reflection().build_v1(), reflection().build_v1alpha()) {
-        (Ok(v1), Ok(v1alpha)) => routes.add_service(grpc!(@tuned v1)).add_service(grpc!(@tuned v1alpha)),
+    match (builder().build_v1(), builder().build_v1alpha()) {
+        (Ok(v1), Ok(v1alpha)) => Routes::new(grpc!(@tuned v1)).add_service(grpc!(@tuned v1alpha)),
         (Err(error), _) | (_, Err(error)) => {
             tracing::error!(%error, "bug: the API's descriptors are invalid; gRPC reflection is off");
-            routes
+            Routes::default()
         }
     }
 }
