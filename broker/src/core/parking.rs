@@ -4,6 +4,7 @@
 //! driver keeps its socket and its CONNECT, and opens the connection when the client is *called*.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use rookery_base::clock::Moment;
 use rookery_base::ids::{BrokerId, Epoch};
@@ -16,6 +17,9 @@ use super::gates::{GateId, Waiting};
 use super::keys::ParkedKey;
 use super::{ConnKey, Core, View};
 use crate::mqtt::session::Ending;
+
+/// Hardly any client gives up during a shorter wait, so parking would only read each CONNECT twice.
+const LONG_WAIT: Duration = Duration::from_secs(2);
 
 /// The parked clients of a worker.
 #[derive(Debug, Default)]
@@ -96,9 +100,9 @@ impl Parking {
 }
 
 impl Core {
-    /// Whether so many clients wait to connect that the driver should try to [park](Core::park) new ones.
+    /// Whether new clients would wait so long to connect that the driver should try to [park](Core::park) them.
     pub fn parks(&self) -> bool {
-        self.gates.has_backlog(GateId::Connects)
+        self.gates.has_backlog_of(GateId::Connects, LONG_WAIT)
     }
 
     /// Gives a client a place at the gate for connects. `None` if it need not wait there.

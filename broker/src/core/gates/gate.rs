@@ -129,6 +129,11 @@ impl Gate {
         self.waiters
     }
 
+    /// How much work was recently finished in one target delay.
+    pub fn finished_per_target(&self) -> usize {
+        self.window.size() - self.id.common_floor()
+    }
+
     pub fn has_waiters(&self) -> bool {
         self.waiters > 0
     }

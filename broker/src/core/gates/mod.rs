@@ -302,9 +302,10 @@ impl Gates {
         self.all.range(..GateId::Subscribes).map(|(_, gate)| gate.waiters()).sum()
     }
 
-    /// Whether the queues of all brokers together are long.
-    pub fn has_backlog(&self, gate: GateId) -> bool {
-        self.all.get(&gate).is_some_and(|gate| gate.waiters() > LEAST_BACKLOG)
+    /// Whether the queues of all brokers together are long, and would take longer than `time` at the recent rate.
+    pub fn has_backlog_of(&self, id: GateId, time: Duration) -> bool {
+        let Some(gate) = self.all.get(&id).filter(|gate| gate.waiters() > LEAST_BACKLOG) else { return false };
+        gate.waiters() as f64 > gate.finished_per_target() as f64 * time.div_duration_f64(self.targets.of(id))
     }
 
     /// The brokers with a long queue at the gate.
