@@ -9,7 +9,7 @@ use futures_util::{FutureExt, StreamExt};
 use parking_lot::Mutex;
 use rookery_base::clock::{Moment, UnixMillis};
 use rookery_base::consensus::BoxFuture;
-use rookery_base::ids::{GroupId, Incarnation, NodeId, WorkerId};
+use rookery_base::ids::{GroupId, Incarnation, WorkerId};
 use rookery_shard::worker_api::{FeedEvent, Run};
 use rookery_shard::{Outcome, ShardCeiling};
 use tokio::sync::Notify;
@@ -19,7 +19,7 @@ use super::FeedsConfig;
 use super::appends::{Answered, AppendStream, Ended, Proposed};
 use super::pressure::Pressure;
 use crate::claims::protocol::flush::Flushes;
-use crate::commit_limits::{CommitLimits, RECHECK};
+use crate::commit_limits::{CommitLimits, Destination, RECHECK};
 
 type StreamKey = (WorkerId, GroupId);
 type Waiting = FuturesUnordered<BoxFuture<'static, Event>>;
@@ -46,9 +46,9 @@ struct State {
 
 impl State {
     /// Returns whether the shard's streams may propose now. Otherwise the shard waits for its turn.
-    fn begin(&mut self, now: Moment, shard: GroupId, look_up_leader: impl FnOnce() -> Option<NodeId>) -> bool {
+    fn begin(&mut self, now: Moment, shard: GroupId, look_up: impl FnOnce() -> Destination) -> bool {
         let streams = self.streams.get(&shard).into_iter().flat_map(BTreeMap::values);
-        self.limits.begin(now, shard, streams.flat_map(AppendStream::waiting_brokers), look_up_leader)
+        self.limits.begin(now, shard, streams.flat_map(AppendStream::waiting_brokers), look_up)
     }
 }
 
@@ -140,11 +140,17 @@ impl Appender {
         };
         let at = self.config.host.stamp();
         for shard in BTreeSet::from_iter(due.into_iter().map(|(_, shard)| shard)) {
-            let may_begin = self.state.lock().begin(now, shard, || self.config.consensus.status(shard).leader);
+            let may_begin = self.state.lock().begin(now, shard, || self.destination(shard));
             if may_begin {
                 self.propose((now, at), shard, waiting);
             }
         }
+    }
+
+    fn destination(&self, shard: GroupId) -> Destination {
+        let FeedsConfig { consensus, meta, peers, .. } = &*self.config;
+        let round_trips = meta.live().into_iter().filter_map(|it| Some(peers.distance(it.node)?.least));
+        Destination { leader: consensus.status(shard).leader, round_trip: round_trips.max().unwrap_or_default() }
     }
 
     /// Proposes to the waiting shards whose leaders have room.

@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 use super::ShardStream;
 use crate::claims::protocol::flush::Flushes;
 use crate::claims::sleep;
-use crate::commit_limits::{CommitLimits, RECHECK};
+use crate::commit_limits::{CommitLimits, Destination, RECHECK};
 
 #[derive(Default)]
 pub(super) struct Flusher {
@@ -78,8 +78,12 @@ impl Flusher {
     }
 
     fn begin(&self, now: Moment, stream: &ShardStream) -> bool {
-        let (state, look_up_leader) = (stream.state.lock(), || stream.context.consensus.status(stream.group).leader);
-        self.limits.lock().begin(now, stream.group, state.waiting_brokers(), look_up_leader)
+        let (state, context) = (stream.state.lock(), &stream.context);
+        let look_up = || Destination {
+            leader: context.consensus.status(stream.group).leader,
+            round_trip: context.longest_round_trip(),
+        };
+        self.limits.lock().begin(now, stream.group, state.waiting_brokers(), look_up)
     }
 
     fn next_turn(&self, now: Moment) -> Option<GroupId> {
