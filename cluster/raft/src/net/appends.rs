@@ -112,8 +112,8 @@ impl<F: Follower> Appends<F> {
                     self.bytes -= request.bytes;
                     let result = answer.and_then(|answer| answer.result(request.prev, request.last));
                     if request.bytes > 0 && matches!(result, Ok(Ok(_))) {
-                        let is_near = matches!(pace, Pace::OneAtATime(_));
-                        self.plan_pause(Confirmed { last: self.last_sent, bytes: request.bytes, took, is_near });
+                        let (delay, is_near) = (self.window.delay(took), matches!(pace, Pace::OneAtATime(_)));
+                        self.plan_pause(Confirmed { last: self.last_sent, bytes: request.bytes, took, delay, is_near });
                     }
                     // openraft reads the answers of a closed stream to their end, but the rest need not be sent.
                     self.unsent.take_if(|_| !matches!(result, Ok(Ok(_))));

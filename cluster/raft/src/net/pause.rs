@@ -31,6 +31,8 @@ pub(super) struct Confirmed {
     pub(super) last: u64,
     pub(super) bytes: usize,
     pub(super) took: Duration,
+    /// How much longer that was than the follower's quickest answer.
+    pub(super) delay: Duration,
     pub(super) is_near: bool,
 }
 
@@ -52,9 +54,10 @@ pub(super) enum Until {
 impl Pause {
     /// The pause after a request, when the log is committed up to `committed`.
     pub(super) fn after(now: Moment, request: Confirmed, committed: u64) -> Self {
-        let Confirmed { last, bytes, took, is_near } = request;
+        let Confirmed { last, bytes, took, delay, is_near } = request;
         if !is_near {
-            return Self { longest: DISTANT_PAUSE, until: Until::EntryAfter(last) };
+            // A busy follower is spared the request.
+            return Self { longest: NEAR_PAUSE.min(DISTANT_PAUSE + 2 * delay), until: Until::EntryAfter(last) };
         }
         // All groups round the ends of their pauses to the same ticks, so their requests share a write and a sync.
         if last > committed || bytes >= SMALL_BYTES {

@@ -38,10 +38,15 @@ impl Window {
         (self.bytes / 2).clamp(LEAST, REQUEST_BYTES)
     }
 
+    /// How much later than the quickest answer one is that takes `time`.
+    pub(crate) fn delay(&self, time: Duration) -> Duration {
+        time.saturating_sub(self.quickest)
+    }
+
     /// A request of `bytes` was answered after `time`. `in_flight` bytes were unanswered until then.
     pub(crate) fn answered(&mut self, bytes: usize, time: Duration, in_flight: usize) {
         self.quickest = self.quickest.min(time);
-        if time - self.quickest > LATE {
+        if self.delay(time) > LATE {
             self.bytes = self.bytes.saturating_sub(bytes / 2).max(LEAST);
         } else if in_flight >= self.bytes / 2 && time < SLOW {
             self.bytes = (self.bytes + bytes).min(MOST);

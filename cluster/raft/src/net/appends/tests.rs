@@ -209,9 +209,19 @@ async fn a_spare_follower_gets_its_entries_when_the_leader_hands_over() {
 fn spare_followers_of_all_groups_end_their_pauses_together_and_later_on_a_busy_machine() {
     let millis = Duration::from_millis;
     for (now, took, end, commit) in [(10, 1, 200, 10), (150, 1, 200, 10), (150, 30, 400, 60), (150, 5000, 400, 200)] {
-        let request = Confirmed { last: 1, bytes: 10, took: millis(took), is_near: true };
+        let request = Confirmed { last: 1, bytes: 10, took: millis(took), delay: Duration::ZERO, is_near: true };
         let expected = Pause { longest: millis(end - now), until: Until::LateCommit(millis(commit)) };
         assert_eq!(Pause::after(Moment(millis(now)), request, 1), expected);
+    }
+}
+
+#[test]
+fn a_distant_follower_learns_of_a_commit_later_if_it_is_busy() {
+    let millis = Duration::from_millis;
+    for (delay, pause) in [(0, 40), (30, 100), (5000, 200)] {
+        let request = Confirmed { last: 1, bytes: 10, took: millis(150 + delay), delay: millis(delay), is_near: false };
+        let expected = Pause { longest: millis(pause), until: Until::EntryAfter(1) };
+        assert_eq!(Pause::after(Moment::default(), request, 0), expected);
     }
 }
 
