@@ -79,6 +79,11 @@ impl Window {
         self.floor + self.per_target
     }
 
+    /// How much was recently finished in one target delay.
+    pub fn finished_per_target(&self) -> usize {
+        self.per_target
+    }
+
     /// How much is in flight, without stalled work.
     pub fn in_flight(&self) -> usize {
         self.in_flight.total

@@ -131,7 +131,7 @@ impl Gate {
 
     /// How much work was recently finished in one target delay.
     pub fn finished_per_target(&self) -> usize {
-        self.window.size() - self.id.common_floor()
+        self.window.finished_per_target()
     }
 
     pub fn has_waiters(&self) -> bool {

@@ -130,10 +130,11 @@ impl Default for Targets {
 
 impl Targets {
     /// The distance between nodes is no sign of load, so it comes on top. A commit takes two round trips, and a
-    /// subscription one more.
+    /// subscription one more. Every broker's publishes wait behind admitted ones, so the distance also uses up to half of
+    /// their delay.
     fn of(self, gate: GateId) -> Duration {
         match gate.work() {
-            Work::Publishes => self.delay + 2 * self.round_trip,
+            Work::Publishes => self.delay.max(self.delay / 2 + 2 * self.round_trip),
             Work::Subscribes | Work::Connects | Work::Disconnects => self.delay + 3 * self.round_trip,
         }
     }
@@ -333,5 +334,18 @@ impl Gates {
             !gate.is_unused()
         });
         backlog
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn at_any_distance_publishes_may_queue_for_at_least_half_the_delay() {
+        for (round_trip, target) in [(0, 250), (50, 250), (150, 425), (400, 925)] {
+            let targets = Targets { round_trip: Duration::from_millis(round_trip), ..Targets::default() };
+            assert_eq!(targets.of(GateId::Shards), Duration::from_millis(target));
+        }
     }
 }
