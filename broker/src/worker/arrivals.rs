@@ -1,6 +1,7 @@
 //! Gives new connections to the core. While many clients wait to connect, it [parks](crate::core::Core::park) those of
 //! plain TCP first.
 
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -48,6 +49,27 @@ impl Arrival {
     }
 }
 
+/// New connections that may be parked.
+#[derive(Default)]
+pub(super) struct Arrivals {
+    due: VecDeque<(Arrival, Read)>,
+    /// Those that had sent nothing at the first read. A CONNECT often comes just after the accept.
+    silent: Vec<Arrival>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Read {
+    First,
+    Second,
+}
+
+impl Arrivals {
+    /// The silent ones are read again.
+    pub fn tick(&mut self) {
+        self.due.extend(self.silent.drain(..).map(|arrival| (arrival, Read::Second)));
+    }
+}
+
 /// `None` unless the bytes are one valid CONNECT.
 fn lone_connect(bytes: &[u8]) -> Option<Box<Connect>> {
     let frame = split(bytes, FREE_BYTES).ok()?.filter(|frame| frame.total == bytes.len())?;
@@ -60,7 +82,7 @@ fn lone_connect(bytes: &[u8]) -> Option<Box<Connect>> {
 impl Turns {
     pub(super) fn arrive(&mut self, arrival: Arrival) {
         if matches!(*arrival.incoming, Incoming::Tcp(_)) && self.shared.core.borrow().parks() {
-            self.arrivals.push_back(arrival);
+            self.arrivals.due.push_back((arrival, Read::First));
         } else {
             self.open(arrival, None);
         }
@@ -68,13 +90,13 @@ impl Turns {
 
     /// Whether [`Turns::serve_arrivals`] has something to do.
     pub(super) fn has_arrivals(&self) -> bool {
-        !self.arrivals.is_empty() || self.parked.is_due() || self.shared.core.borrow().has_called()
+        !self.arrivals.due.is_empty() || self.parked.is_due() || self.shared.core.borrow().has_called()
     }
 
     pub(super) fn serve_arrivals(&mut self) {
         for _ in 0..PER_TURN {
-            let Some(arrival) = self.arrivals.pop_front() else { break };
-            self.park_or_open(arrival);
+            let Some((arrival, read)) = self.arrivals.due.pop_front() else { break };
+            self.park_or_open(arrival, read);
         }
         if self.parked.is_due() {
             let keys = self.parked.next_to_probe();
@@ -85,17 +107,21 @@ impl Turns {
 
     /// Ends all connections, including those that the core does not know yet.
     pub(super) fn close_all(&mut self, reason: ReasonCode) {
-        while let Some(arrival) = self.arrivals.pop_front() {
+        self.arrivals.tick();
+        while let Some((arrival, _)) = self.arrivals.due.pop_front() {
             self.open(arrival, None);
         }
         self.shared.step(Input::CloseAll { reason });
     }
 
-    fn park_or_open(&mut self, mut arrival: Arrival) {
+    fn park_or_open(&mut self, mut arrival: Arrival, read: Read) {
         if let Incoming::Tcp(socket) = &mut *arrival.incoming {
             let buffer = &mut self.shared.buffer.get_mut()[..FREE_BYTES];
             let count = socket.read_parked(buffer);
             arrival.read = buffer[..count].into();
+        }
+        if arrival.read.is_empty() && read == Read::First {
+            return self.arrivals.silent.push(arrival);
         }
         let services = &self.shared.config.services;
         let place = arrival.credentials().and_then(|request| services.bearer(&request)).and_then(|(broker, client)| {

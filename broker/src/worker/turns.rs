@@ -3,7 +3,6 @@
 //! Waking a thread takes more CPU time than delivering a message. So a sleeping worker stores its state in its mailbox. A
 //! lightly loaded worker that sends it a small batch uses that state to deliver the batch itself.
 
-use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -19,7 +18,7 @@ use tokio::runtime::Handle;
 use tokio::task::{coop, yield_now};
 use tokio::time::{Sleep, sleep, timeout};
 
-use super::arrivals::Arrival;
+use super::arrivals::Arrivals;
 use super::due::Alarm;
 use super::parked::ParkedSockets;
 use super::ready::Ready;
@@ -46,8 +45,7 @@ pub(crate) struct Turns {
     pub(super) shared: Shared,
     /// By the slots of their keys.
     connections: Vec<Option<Served>>,
-    /// New connections that may be parked.
-    pub(super) arrivals: VecDeque<Arrival>,
+    pub(super) arrivals: Arrivals,
     pub(super) parked: ParkedSockets,
     pub(super) mail: Vec<Mail>,
     ready: Ready,
@@ -141,6 +139,7 @@ impl Turns {
         if poll_fn(|cx| Poll::Ready(ticker.next.as_mut().poll(cx).is_ready())).await {
             ticker.tick(&self.shared);
             self.parked.tick();
+            self.arrivals.tick();
         }
         self.shared.own_mailbox().take(&mut self.mail, &mut self.ready.woken);
         let is_quiet = self.mail.len() + self.ready.len() <= FEW_CONNECTIONS;

@@ -1,7 +1,10 @@
 //! Plain TCP clients are parked while their broker has a backlog.
 
+use std::sync::mpsc::{SyncSender, sync_channel};
+
 use rookery_broker::core::Work;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::sync::oneshot;
 
 use super::*;
 
@@ -26,15 +29,33 @@ impl Storm {
 
     /// Connects a client whose first bytes are there before its worker looks. Returns when the worker has taken it.
     async fn arrive(&self, packets: &[Packet]) -> TcpStream {
-        let (resume, paused) = std::sync::mpsc::sync_channel::<()>(1);
-        let (tell, is_paused) = tokio::sync::oneshot::channel();
-        self.world.workers[0].mailbox().post(Mail::Sync(Box::new(move || _ = (tell.send(()), paused.recv()))));
+        let (mail, is_paused, resume) = pause();
+        self.world.workers[0].mailbox().post(mail);
         within(is_paused).await.unwrap();
         let mut client = self.world.tcp(Transport::Tcp).await;
         client.write_all(&bytes(packets)).await.unwrap();
         until(|| self.budgets.stats().unauthenticated > 0).await;
         drop(resume);
         until(|| self.budgets.stats().unauthenticated == 0).await;
+        client
+    }
+
+    /// Connects a client whose first bytes come just after its worker has looked.
+    async fn arrive_slowly(&self, packets: &[Packet]) -> TcpStream {
+        let mailbox = self.world.workers[0].mailbox();
+        let (mail, is_paused, resume) = pause();
+        mailbox.post(mail);
+        within(is_paused).await.unwrap();
+        let mut client = self.world.tcp(Transport::Tcp).await;
+        until(|| self.budgets.stats().unauthenticated > 0).await;
+
+        // The worker looks at the client in its next turn, and pauses in the one after that.
+        let ((mail, is_paused, resume_again), own) = (pause(), mailbox.clone());
+        mailbox.post(Mail::Sync(Box::new(move || own.post(mail))));
+        drop(resume);
+        within(is_paused).await.unwrap();
+        client.write_all(&bytes(packets)).await.unwrap();
+        drop(resume_again);
         client
     }
 
@@ -48,6 +69,12 @@ impl Storm {
         self.world.fake.resume_claims();
         until(|| self.world.sum(|stats| stats.backlog.waiters(Work::Connects) as u64) == 0).await;
     }
+}
+
+/// Mail that stops a worker, the news that it has stopped, and what lets it continue when dropped.
+fn pause() -> (Mail, oneshot::Receiver<()>, SyncSender<()>) {
+    let ((resume, paused), (tell, is_paused)) = (sync_channel(1), oneshot::channel());
+    (Mail::Sync(Box::new(move || _ = (tell.send(()), paused.recv()))), is_paused, resume)
 }
 
 fn publish() -> Packet {
@@ -64,6 +91,22 @@ async fn r21_a_parked_client_is_served_and_one_that_hangs_up_gets_no_connection(
     storm.end().await;
     assert_eq!(within(stays.read_u8()).await.unwrap(), CONNACK);
     until(|| storm.opened() > 0).await;
+    assert_eq!(storm.opened(), 1);
+}
+
+#[tokio::test]
+async fn r21_a_client_is_also_parked_if_its_connect_comes_after_the_accept() {
+    let storm = Storm::new().await;
+    let mut leaves = storm.arrive_slowly(&[connect("known-leaves")]).await;
+    until(|| storm.budgets.stats().unauthenticated == 0).await;
+    leaves.shutdown().await.unwrap();
+    assert!(is_closed(&mut leaves).await);
+
+    let mut silent = storm.arrive_slowly(&[]).await;
+    until(|| storm.opened() > 0).await;
+    silent.write_all(&bytes(&[connect("known-silent")])).await.unwrap();
+    storm.end().await;
+    assert_eq!(within(silent.read_u8()).await.unwrap(), CONNACK);
     assert_eq!(storm.opened(), 1);
 }
 
