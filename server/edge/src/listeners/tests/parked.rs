@@ -71,7 +71,7 @@ impl Storm {
     }
 }
 
-/// Mail that stops a worker, the news that it has stopped, and what lets it continue when dropped.
+/// Returns mail that blocks a worker, a receiver that fires once it is blocked, and a guard that unblocks it on drop.
 fn pause() -> (Mail, oneshot::Receiver<()>, SyncSender<()>) {
     let ((resume, paused), (tell, is_paused)) = (sync_channel(1), oneshot::channel());
     (Mail::Sync(Box::new(move || _ = (tell.send(()), paused.recv()))), is_paused, resume)
