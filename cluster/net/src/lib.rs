@@ -89,13 +89,13 @@ pub type SharedNet = Arc<dyn Net>;
 pub enum Purpose {
     /// Heartbeats and votes of all Raft groups, and the entries of the metadata group.
     Raft,
-    /// Leases, claims, interest, proposals to the metadata group.
+    /// Leases, claims, interest, proposals to the metadata group, and queries for status and usage.
     Control,
     /// Publishes.
     Data,
     /// The entries of shards, and proposals to them.
     Shards,
-    /// Queued messages for a replica that lacks them.
+    /// Queued messages for a replica that lacks them, and queries whose replies may be large.
     Copies,
     /// As [`Purpose::Control`], between the nodes of a home.
     HomeControl,

@@ -12,6 +12,7 @@ use rookery_base::limits::PROGRAM_PUBLISH_TIMEOUT;
 use rookery_broker::mqtt::codec::{MessageProperties, Publish};
 use rookery_broker::mqtt::session::{Dequeued, stamp};
 use rookery_cluster::feeds::{BacklogEntry, BacklogHead, LastDrop, Retried, SharedBacklog};
+use rookery_net::Purpose;
 use rookery_shard::{Backlog, ClaimKey, Delivery, QueuedMessage, Removal, Removed};
 use serde::{Deserialize, Serialize};
 
@@ -88,6 +89,7 @@ pub struct RecentDrops(pub usize);
 impl Numbered for RecentDrops {
     const NUMBER: u8 = 24;
     const DEADLINE: Duration = PROMPT;
+    const PURPOSE: Purpose = Purpose::Control;
     type Response = Vec<LastDrop>;
 }
 
@@ -130,6 +132,7 @@ pub struct SlowSubscribers(pub usize);
 impl Numbered for SlowSubscribers {
     const NUMBER: u8 = 25;
     const DEADLINE: Duration = PROMPT;
+    const PURPOSE: Purpose = Purpose::Control;
     type Response = Vec<ClaimKey>;
 }
 

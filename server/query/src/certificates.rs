@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use rookery_net::Purpose;
 use serde::{Deserialize, Serialize};
 
 use crate::{Numbered, PROMPT};
@@ -13,6 +14,7 @@ pub struct CertificateWarnings;
 impl Numbered for CertificateWarnings {
     const NUMBER: u8 = 37;
     const DEADLINE: Duration = PROMPT;
+    const PURPOSE: Purpose = Purpose::Control;
     type Response = Vec<CertificateWarning>;
 }
 

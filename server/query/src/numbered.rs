@@ -26,6 +26,9 @@ pub trait Numbered: Serialize + DeserializeOwned + Clone + Send + Sync + 'static
     const NUMBER: u8;
     /// See [`Query::deadline`].
     const DEADLINE: Duration;
+    /// The connection that carries it. Small queries that an idle cluster makes use [`Purpose::Control`], which is open
+    /// anyway. Their handlers then run on the control plane, and must not block it (R18).
+    const PURPOSE: Purpose = Purpose::Copies;
     /// See [`Query::Reply`].
     type Response: Serialize + DeserializeOwned + Send + 'static;
 
@@ -47,7 +50,7 @@ impl<Q: Numbered> Query for Q {
     }
 
     async fn send(self, to: Peer<'_>) -> Result<Self::Reply, Status> {
-        decode(&call(to, encode_request(to.cell, &self)?).await?)
+        decode(&call(to, Q::PURPOSE, encode_request(to.cell, &self)?).await?)
     }
 }
 
@@ -55,8 +58,8 @@ pub(crate) fn encode_request<Q: Numbered>(cell: CellId, query: &Q) -> Result<Byt
     encode(&(cell, Q::NUMBER, query))
 }
 
-async fn call(to: Peer<'_>, content: Bytes) -> Result<BytesMut, Status> {
-    let mut parts = HomeCallsClient::new(to.channel(Purpose::Copies)?).ask(Part { content }).await?.into_inner();
+async fn call(to: Peer<'_>, purpose: Purpose, content: Bytes) -> Result<BytesMut, Status> {
+    let mut parts = HomeCallsClient::new(to.channel(purpose)?).ask(Part { content }).await?.into_inner();
     let mut reply = BytesMut::new();
     while let Some(part) = parts.message().await? {
         reply.extend_from_slice(&part.content);

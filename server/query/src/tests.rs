@@ -1,18 +1,25 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rookery_base::ids::LogIndex;
 use tokio::sync::watch;
 use tonic::Code;
 
 use super::*;
+use crate::backlogs::{RecentDrops, SlowSubscribers};
+use crate::certificates::CertificateWarnings;
 use crate::numbered::encode_request;
 use crate::requests::*;
+use crate::usage::CurrentUsage;
 
-struct NoPeers;
+/// Reaches no peer, and records the connections that it was asked for.
+#[derive(Default)]
+struct NoPeers(Mutex<Vec<Purpose>>);
 
 impl PeerChannels for NoPeers {
-    fn channel(&self, _: NodeId, _: Purpose) -> Option<Channel> {
+    fn channel(&self, _: NodeId, purpose: Purpose) -> Option<Channel> {
+        self.0.lock().push(purpose);
         None
     }
 
@@ -42,7 +49,7 @@ fn node() -> (Queries, Arc<Handlers>) {
         (cell == CellId(7)).then_some((Duration::from_secs(index.0), None))
     });
     let handlers = Arc::new(handlers);
-    let queries = Queries::new(NodeId(1), watch::channel(Arc::default()).1, Arc::new(NoPeers));
+    let queries = Queries::new(NodeId(1), watch::channel(Arc::default()).1, Arc::new(NoPeers::default()));
     queries.answer_with(&handlers);
     (queries, handlers)
 }
@@ -71,6 +78,20 @@ async fn a_node_answers_for_the_cell_that_is_asked_until_it_stops() {
     assert!(queries.in_home(CellId(7)).ask(NodeId(1), query.clone()).await.is_some());
     drop(handlers);
     assert!(queries.in_home(CellId(7)).ask(NodeId(1), query).await.is_none());
+}
+
+#[tokio::test]
+async fn the_status_and_the_usage_do_not_share_a_connection_with_copies() {
+    let (peers, peer) = (Arc::new(NoPeers::default()), NodeId(2));
+    let queries = Queries::new(NodeId(1), watch::channel(Arc::default()).1, peers.clone());
+    queries.ask(peer, CertificateWarnings).await;
+    queries.ask(peer, RecentDrops(1)).await;
+    queries.ask(peer, SlowSubscribers(1)).await;
+    queries.ask(peer, CurrentUsage(BTreeSet::new())).await;
+    assert_eq!(std::mem::take(&mut *peers.0.lock()), [Purpose::Control; 4]);
+
+    queries.ask(peer, CopyMetadata(LogIndex(1))).await;
+    assert_eq!(*peers.0.lock(), [Purpose::Copies]);
 }
 
 #[tokio::test]

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use rookery_base::ids::{BrokerId, GroupId, NodeId};
 use rookery_metadata::Usage;
+use rookery_net::Purpose;
 use serde::{Deserialize, Serialize};
 
 use crate::{Numbered, PROMPT, Queries};
@@ -19,6 +20,7 @@ pub struct CurrentUsage(pub BTreeSet<BrokerId>);
 impl Numbered for CurrentUsage {
     const NUMBER: u8 = 60;
     const DEADLINE: Duration = PROMPT;
+    const PURPOSE: Purpose = Purpose::Control;
     type Response = NodeUsage;
 }
 

@@ -9,7 +9,7 @@ use rookery_base::blocking::{run_blocking, spawn_blocking};
 use rookery_base::consensus::{Consensus as _, LogEnd};
 use rookery_base::ids::{BrokerId, CellId, GroupId};
 use rookery_cluster::control::await_everywhere;
-use rookery_cluster::feeds::{MessagesPart, PinError, PinId, Sources};
+use rookery_cluster::feeds::{LastDrop, MessagesPart, PinError, PinId, Sources};
 use rookery_query::Handlers;
 use rookery_query::backlogs::{
     FindBacklog, LargestShared, ReadBacklog, RecentDrops, RemoveFromBacklog, RetryDeadLetters, SeenEntry,
@@ -85,7 +85,7 @@ pub fn handlers(admin: &Arc<Admin>) -> Handlers {
     });
     table.add_numbered(cells, offline_sessions);
     table.add_numbered(cells, async |cells, _, CurrentUsage(brokers)| {
-        Some(run_blocking(|| super::usage::here(&cells, |broker| brokers.contains(&broker))))
+        spawn_blocking(move || super::usage::here(&cells, |broker| brokers.contains(&broker))).await.ok()
     });
     table.add_numbered(cells, async |cells, cell, RemoveFromBacklog(removal)| {
         cells.get(cell)?.feeds.get()?.remove_from_backlog(removal).await
@@ -93,9 +93,7 @@ pub fn handlers(admin: &Arc<Admin>) -> Handlers {
     table.add_numbered(cells, async |cells, cell, RetryDeadLetters { partition, queue, positions }| {
         cells.get(cell)?.feeds.get()?.retry_dead_letters(partition, queue, positions.into()).await
     });
-    table.add_numbered(cells, async |cells, _, asked: RecentDrops| {
-        Some(asked.join(cells.running().filter_map(|cell| Some(cell.feeds.get()?.recent_drops())).flatten()))
-    });
+    table.add_numbered(cells, recent_drops);
     table.add_numbered(cells, async |cells, _, SlowSubscribers(most)| clients::slow_subscribers(&cells, most).await);
     table.add_numbered(admin, send_back);
     super::moves::retained::add_handlers(&mut table, cells);
@@ -201,6 +199,11 @@ async fn read_backlog(cells: Arc<Cells>, cell: CellId, asked: ReadBacklog) -> Op
     let services = cells.get(cell)?;
     let entries = services.feeds.get()?.read_backlog(&backlog, queue, positions, Amount { messages, bytes }).await?;
     Some(entries.iter().map(|entry| SeenEntry::of(entry, payload_bytes)).collect())
+}
+
+async fn recent_drops(cells: Arc<Cells>, _: CellId, asked: RecentDrops) -> Option<Vec<LastDrop>> {
+    let find = move || asked.join(cells.running().filter_map(|cell| Some(cell.feeds.get()?.recent_drops())).flatten());
+    spawn_blocking(find).await.ok()
 }
 
 async fn offline_sessions(

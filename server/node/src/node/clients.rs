@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::future::join_all;
+use rookery_base::blocking::spawn_blocking;
 use rookery_broker::Mail;
 use rookery_query::Query as _;
 use rookery_query::clients::join;
@@ -54,7 +55,9 @@ async fn in_cell(services: &NodeServices, asked: ClientsAsked) -> Option<Clients
 pub(super) async fn slow_subscribers(cells: &Cells, most: usize) -> Option<Vec<ClaimKey>> {
     let mut found = Vec::new();
     for cell in Vec::from_iter(cells.running()) {
-        found.extend(cell.feeds.get().into_iter().flat_map(|feeds| feeds.slow_subscribers(most)));
+        if let Some(feeds) = cell.feeds.get().cloned() {
+            found.extend(spawn_blocking(move || feeds.slow_subscribers(most)).await.ok()?);
+        }
         for mailbox in cell.mailboxes() {
             let (reply, replied) = oneshot::channel();
             mailbox.post(Mail::SlowSubscribers { most, answer: Box::new(|found| drop(reply.send(found))) });
