@@ -19,6 +19,8 @@ const MOST_WAITS: u32 = 1024;
 const MOST_ERROR: Duration = Duration::from_millis(1500);
 /// A client that has waited for less is always worth a try.
 const FRESH: Duration = Duration::from_millis(750);
+/// A client that has waited for less may have only just lost its previous connection.
+const JUST_RETURNED: Duration = Duration::from_millis(700);
 /// The newest client gets one out of this many turns, so that clients with unusually short timeouts do not starve.
 const NEWEST_EVERY: u32 = 16;
 /// So many turns go to the newest for each client that gives up after its turn. That bounds the work that is wasted if the
@@ -88,7 +90,7 @@ impl Patience {
         let pick = if too_long == FRESH || self.turns_for_newest > 0 {
             Pick::Newest
         } else if loses_connections {
-            Pick::OldestWithin(too_long * 2 / 5)
+            Pick::OldestUntil(Moment(now.0.saturating_sub(JUST_RETURNED.min(too_long / 2))))
         } else {
             Pick::Oldest
         };

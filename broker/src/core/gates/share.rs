@@ -19,9 +19,6 @@ pub(super) const LEAST_BACKLOG: usize = 32;
 const RUN_WINDOWS: usize = 2;
 /// How long an unused share is kept. It saves allocations for brokers with little traffic.
 const KEPT: Duration = Duration::from_secs(5);
-/// The window for CONNECTs while the broker has a backlog of lost connections. Ending those in batches takes fewer commits
-/// than letting each returning client take over its old connection.
-const SLOWED_WINDOW: usize = 4;
 
 /// How much work a broker has at a gate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,7 +76,8 @@ impl Share {
     ///
     /// `lost`: for CONNECTs, the broker's load of lost connections.
     pub fn pop(&mut self, now: Moment, lost: Load, still_waits: impl Fn(Waiting) -> bool) -> Option<Waiting> {
-        if lost == Load::Backlogged && self.window.in_flight() >= SLOWED_WINDOW {
+        // Ending lost connections in batches takes fewer commits than letting each returning client take over its old one.
+        if lost == Load::Backlogged && self.window.in_flight() > 0 {
             return None;
         }
         let free = self.window.size().saturating_sub(self.window.in_flight());
@@ -179,9 +177,9 @@ mod tests {
 
     #[test]
     fn runs_leave_out_clients_that_have_just_returned_only_while_connections_are_lost() {
-        let waiters = [(4000, 1), (3500, 2), (3000, 1), (100, 1)];
-        assert_eq!(turns(&mut impatient(waiters), Load::Idle), [4000, 3000, 100, 3500]);
-        assert_eq!(turns(&mut impatient(waiters), Load::Busy), [4000, 3000, 3500, 100]);
+        let waiters = [(4000, 1), (3500, 2), (800, 1), (600, 1)];
+        assert_eq!(turns(&mut impatient(waiters), Load::Idle), [4000, 800, 600, 3500]);
+        assert_eq!(turns(&mut impatient(waiters), Load::Busy), [4000, 800, 3500, 600]);
     }
 
     #[test]

@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
-use std::time::Duration;
 
 use rookery_base::clock::Moment;
 use rookery_base::ids::GroupId;
@@ -26,8 +25,8 @@ pub(super) enum Order {
 pub(super) enum Pick {
     Newest,
     Oldest,
-    /// The oldest, if it arrived at most so long after the first waiter of the run.
-    OldestWithin(Duration),
+    /// The oldest. Those who arrived after this moment pass only in a run that began with one of them.
+    OldestUntil(Moment),
 }
 
 impl Order {
@@ -51,7 +50,7 @@ impl Order {
         match *pick {
             Pick::Newest => positions.next_back(),
             Pick::Oldest => positions.next(),
-            Pick::OldestWithin(span) => positions.next().filter(|at| queue[*at].since <= first + span),
+            Pick::OldestUntil(last) => positions.next().filter(|at| queue[*at].since <= last || first > last),
         }
     }
 
@@ -147,6 +146,8 @@ impl Waiters {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
     use crate::core::keys::ConnKey;
 
@@ -169,7 +170,7 @@ mod tests {
 
     fn by_deadline(at_risk: Range<u64>) -> Order {
         let at = |millis| Moment(Duration::from_millis(millis));
-        Order::InTime { at_risk: at(at_risk.start)..at(at_risk.end), pick: Pick::OldestWithin(Duration::from_secs(1)) }
+        Order::InTime { at_risk: at(at_risk.start)..at(at_risk.end), pick: Pick::OldestUntil(at(1100)) }
     }
 
     fn all(mut waiters: Waiters, order: &Order) -> Vec<u32> {
@@ -189,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_leaves_much_later_arrivals_for_the_next_turn_of_its_shard() {
+    fn a_run_leaves_recent_arrivals_for_the_next_turn_of_its_shard() {
         let waiters = waiting([(100, 1), (200, 2), (1100, 1), (1101, 1)]);
         assert_eq!(all(waiters, &by_deadline(0..0)), [100, 1100, 200, 1101]);
     }

@@ -177,7 +177,7 @@ fn waiting_connects_leave_room_for_a_backlog_of_lost_connections_of_their_broker
     w.wait(Duration::from_secs(1));
     let (_, first) = w.storm(B, 100);
     fleet.iter().for_each(|(conn, _)| _ = w.core.waits_to_end(w.now, *conn));
-    assert_eq!(w.serve_all(&first).len(), 4);
+    assert_eq!(w.serve_all(&first).len(), 1);
     assert_eq!(w.storm(OTHER, 8).1.len(), 8);
 
     fleet.iter().for_each(|(conn, _)| drop(w.step(Input::Closed { conn: *conn })));
