@@ -25,7 +25,7 @@ pub(super) enum Order {
 pub(super) enum Pick {
     Newest,
     Oldest,
-    /// The oldest. Those who arrived after this moment pass only in a run that began with one of them.
+    /// The oldest that arrived by this moment. If the shard had no such waiter when the run began, simply the oldest.
     OldestUntil(Moment),
 }
 

@@ -71,7 +71,7 @@ impl Storm {
     }
 }
 
-/// Returns mail that blocks a worker, a receiver that fires once it is blocked, and a guard that unblocks it on drop.
+/// The mail blocks a worker until the sender is dropped. The receiver tells when the worker is blocked.
 fn pause() -> (Mail, oneshot::Receiver<()>, SyncSender<()>) {
     let ((resume, paused), (tell, is_paused)) = (sync_channel(1), oneshot::channel());
     (Mail::Sync(Box::new(move || _ = (tell.send(()), paused.recv()))), is_paused, resume)
