@@ -41,16 +41,19 @@ impl Target {
         Ok(connection)
     }
 
-    /// Connects a client now and then while `work` runs. Also returns the longest wait for a CONNACK, with retries.
+    /// Connects a client now and then while `work` runs. Also returns the longest wait for a CONNACK. That includes
+    /// retries, each at the next node.
     pub async fn probe_during<T>(&self, work: impl Future<Output = T>) -> (T, Duration) {
         let (longest, waiting_since) = (Cell::new(Duration::ZERO), Cell::new(None));
         let end_wait =
             || longest.set(longest.get().max(waiting_since.take().map_or(Duration::ZERO, |it: Instant| it.elapsed())));
         let probes = async {
-            for place in 0..usize::MAX {
+            for probe in 0..usize::MAX {
                 sleep(PROBE_PAUSE).await;
                 waiting_since.set(Some(now()));
-                while self.connect(place, &name(place), Profile::Clean).await.is_err() {
+                let mut place = probe;
+                while self.connect(place, &name(probe), Profile::Clean).await.is_err() {
+                    place += 1;
                     back_off().await;
                 }
                 end_wait();
