@@ -135,7 +135,9 @@ impl Targets {
     fn of(self, gate: GateId) -> Duration {
         match gate.work() {
             Work::Publishes => self.delay.max(self.delay / 2 + 2 * self.round_trip),
-            Work::Subscribes | Work::Connects | Work::Disconnects => self.delay + 3 * self.round_trip,
+            Work::Subscribes | Work::Connects => self.delay + 3 * self.round_trip,
+            // No client waits for these, and larger batches take less time from the clients that return.
+            Work::Disconnects => 3 * (self.delay + self.round_trip),
         }
     }
 }

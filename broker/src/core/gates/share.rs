@@ -7,7 +7,7 @@ use rookery_base::ids::GroupId;
 use rookery_base::quota::Window;
 
 use super::patience::Patience;
-use super::waiters::{Order, Waiters};
+use super::waiters::{Order, Waiter, Waiters};
 use super::{GateId, Waiting};
 
 /// A broker is overloaded if its clients have had to wait for so long, without a break of [`BREAK`].
@@ -16,7 +16,7 @@ const BREAK: Duration = Duration::from_secs(1);
 /// A broker has a backlog if its waiters exceed its window, and this number. Fewer would hardly share commits.
 pub(super) const LEAST_BACKLOG: usize = 32;
 /// A run of one shard may fill the window so often.
-const RUN_WINDOWS: usize = 2;
+const RUN_WINDOWS: usize = 4;
 /// How long an unused share is kept. It saves allocations for brokers with little traffic.
 const KEPT: Duration = Duration::from_secs(5);
 
@@ -84,13 +84,7 @@ impl Share {
         let has_drained = free * self.gate.refill_parts() >= self.window.size();
         self.is_filling = self.window.has_room() && (self.is_filling || has_drained);
         while self.is_filling {
-            let order =
-                self.patience.as_ref().map_or(Order::OldestFirst, |patience| patience.order(now, lost != Load::Idle));
-            let waiter = match self.queue.pop(&order, RUN_WINDOWS * self.window.size()) {
-                // A skipped client may have a longer timeout than estimated. With nothing in flight, admit one anyway.
-                None if self.window.in_flight() == 0 => self.queue.pop(&Order::newest_first(), 1)?,
-                next => next?,
-            };
+            let waiter = self.take_next(now, lost)?;
             if still_waits(waiter.who) {
                 self.patience.iter_mut().for_each(Patience::note_turn);
                 return Some(waiter.who);
@@ -98,6 +92,17 @@ impl Share {
             self.note_given_up(now, Some(now.since(waiter.since)));
         }
         None
+    }
+
+    fn take_next(&mut self, now: Moment, lost: Load) -> Option<Waiter> {
+        let run_length = RUN_WINDOWS * self.window.size();
+        let Some(patience) = &self.patience else { return self.queue.pop(&Order::OldestFirst, run_length) };
+        let in_time = self.queue.pop(&patience.order(now, lost != Load::Idle), run_length);
+        match in_time.or_else(|| self.queue.pop(&patience.order_for_spare_room(now)?, run_length)) {
+            // A skipped client may have a longer timeout than estimated. With nothing in flight, admit one anyway.
+            None if self.window.in_flight() == 0 => self.queue.pop(&Order::newest_first(), 1),
+            next => next,
+        }
     }
 
     /// See [`Patience::note_given_up`].
@@ -202,8 +207,25 @@ mod tests {
     }
 
     #[test]
+    fn one_slow_connect_leaves_no_room_unused() {
+        let mut share = impatient([(4800, 1), (4400, 1), (4200, 2), (4000, 1), (1000, 3)]);
+        share.window.begin(Ticket::new(NOW, 1));
+        share.note_delay(Duration::from_secs(2));
+        assert_eq!(turns(&mut share, Load::Idle), [1000, 4000, 4400, 4200]);
+    }
+
+    #[test]
+    fn clients_at_risk_wait_while_all_connects_are_slow() {
+        let mut share = impatient([(4000, 1), (2900, 1)]);
+        share.window.begin(Ticket::new(NOW, 1));
+        (0..50).for_each(|_| share.note_delay(Duration::from_secs(2)));
+        assert_eq!(turns(&mut share, Load::Idle), [2900]);
+    }
+
+    #[test]
     fn a_client_that_may_give_up_is_tried_only_with_nothing_in_flight() {
         let (mut share, other) = (impatient([(4800, 1)]), Ticket::new(NOW, 1));
+        share.note_delay(Duration::from_secs(2));
         share.window.begin(other);
         assert!(turns(&mut share, Load::Idle).is_empty());
         share.window.cancel(other);

@@ -105,12 +105,13 @@ impl Waiters {
     }
 
     fn continue_run(&mut self, order: &Order) -> Option<Waiter> {
-        self.run.left = self.run.left.checked_sub(1)?;
+        let left = self.run.left.checked_sub(1)?;
         let queue = self.by_shard.get_mut(&self.run.shard)?;
         let position = match self.run.first {
             Some(first) => order.pick(queue, first)?,
             None => order.takes_as_oldest(queue.front()?).then_some(0)?,
         };
+        self.run.left = left;
         self.len -= 1;
         queue.remove(position)
     }
@@ -193,6 +194,13 @@ mod tests {
     fn a_run_leaves_recent_arrivals_for_the_next_turn_of_its_shard() {
         let waiters = waiting([(100, 1), (200, 2), (1100, 1), (1101, 1)]);
         assert_eq!(all(waiters, &by_deadline(0..0)), [100, 1100, 200, 1101]);
+    }
+
+    #[test]
+    fn an_order_that_finds_nobody_does_not_shorten_the_run() {
+        let (mut waiters, nobody) = (waiting([(1, 1), (2, 2), (3, 1), (4, 1)]), by_deadline(0..10));
+        let mut take = || next(&mut waiters, &nobody).or_else(|| next(&mut waiters, &Order::OldestFirst));
+        assert_eq!(Vec::from_iter(std::iter::from_fn(&mut take)), [1, 3, 4, 2]);
     }
 
     #[test]

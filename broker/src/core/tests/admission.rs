@@ -288,8 +288,25 @@ fn lost_connections_end_as_fast_as_their_claims_are_released_and_a_takeover_does
 
     w.step(Input::Claim(ClaimEvent::Revoked { broker: B, client: "199".into(), nonce: fleet[199].1, epoch: Epoch(1) }));
     assert_eq!(ended(&w).last(), Some(&199));
-    w.wait(Duration::from_secs(30));
+    w.wait(Duration::from_secs(40));
     assert_eq!(ended(&w).len(), 184, "unconfirmed releases do not stop the others");
+}
+
+#[test]
+fn lost_connections_end_in_growing_batches_although_their_releases_are_slow() {
+    let mut w = World::new();
+    let fleet: Vec<_> = (0..500).map(|n| w.connect(Version::V5, &n.to_string())).collect();
+    fleet.iter().for_each(|(conn, _)| _ = w.core.waits_to_end(w.now, *conn));
+    let mut batch = 0..CONNECT_FLOOR;
+    for _ in 0..4 {
+        w.wait(2 * ADMISSION_DELAY);
+        for (_, nonce) in &fleet[batch.clone()] {
+            w.step(Input::Claim(ClaimEvent::Released { nonce: *nonce }));
+        }
+        w.flush();
+        batch = batch.end..batch.end + fleet[batch.end..].iter().filter(|(conn, _)| w.core.closing(*conn)).count();
+    }
+    assert!(batch.len() >= 4 * CONNECT_FLOOR, "{batch:?}");
 }
 
 #[test]
