@@ -5,6 +5,7 @@
 //! such connections. From then on it counts in the share of its [`Payer`].
 
 mod charge;
+mod identities;
 mod shares;
 mod stored;
 #[cfg(test)]
@@ -17,11 +18,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use rookery_base::ids::{AccountId, BrokerId};
-use rookery_base::quota::Holder;
+use rookery_base::quota::{Holder, reserve};
 use rookery_shard::footprint::Stored;
 use rookery_shard::worker_api::Owner;
 
 pub use self::charge::{Charge, FREE_BYTES, Hold, NoMemory};
+use self::identities::KeptByIdentities;
 pub use self::shares::Holders;
 use self::shares::Shares;
 use self::stored::StoredShares;
@@ -52,6 +54,8 @@ pub enum Payer {
 pub struct Budgets {
     unauthenticated: Mutex<Unauthenticated>,
     shares: Mutex<Shares>,
+    /// A part of `shares`. Each identity leaves a [`reserve`] of what it keeps to the broker's other clients.
+    identities: Mutex<KeptByIdentities>,
     /// What the node's replicas of shards hold.
     stored: Mutex<StoredShares>,
     evicted: AtomicU64,
@@ -95,6 +99,7 @@ impl Budgets {
         Arc::new(Self {
             unauthenticated: Unauthenticated::new(unauthenticated).into(),
             shares: Shares::new(clients, holders.clone()).into(),
+            identities: Mutex::default(),
             stored: StoredShares::new(sessions, holders).into(),
             evicted: AtomicU64::new(0),
             refused: AtomicU64::new(0),
@@ -119,7 +124,10 @@ impl Budgets {
     /// How full the budgets for unauthenticated connections, for clients and for sessions are.
     pub fn fills(&self) -> [Fill; 3] {
         let unauthenticated = self.unauthenticated.lock().fill();
-        let clients = self.shares.lock().fill("client", Shares::has_room_to_keep);
+        let clients = self.shares.lock().fill("client", |shares, payer, more| {
+            let most = if let Payer::Broker(broker) = payer { self.identities.lock().most(broker) } else { 0 };
+            shares.has_room_to_keep(payer, more + reserve(most))
+        });
         [unauthenticated, clients, self.stored.lock().fill()]
     }
 
@@ -142,8 +150,13 @@ impl MemoryBudget for Budgets {
         self.shares.lock().book(Payer::Broker(broker), before, now);
     }
 
-    fn has_room(&self, broker: BrokerId, more: usize) -> bool {
-        self.shares.lock().has_room_to_keep(Payer::Broker(broker), more)
+    fn attribute(&self, broker: BrokerId, owner: Owner, before: usize, now: usize) {
+        self.identities.lock().book(broker, owner, before, now);
+    }
+
+    fn has_room(&self, broker: BrokerId, owner: Option<Owner>, more: usize) -> bool {
+        let own = owner.map_or(0, |owner| self.identities.lock().of(broker, owner));
+        self.shares.lock().has_room_to_keep(Payer::Broker(broker), more + reserve(own))
     }
 
     fn has_room_to_store(&self, broker: BrokerId, owner: Option<Owner>, more: usize) -> bool {

@@ -18,6 +18,11 @@ pub fn reserve(held: usize) -> usize {
     held / 7
 }
 
+/// The most that one identity counts for against the others.
+pub fn counted_part(limit: u64) -> u64 {
+    if limit >= LEAST_SHARED { limit.div_ceil(2) } else { u64::MAX }
+}
+
 /// How much of one resource each identity holds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Holdings<I> {
@@ -56,8 +61,8 @@ impl<I: Copy + Ord> Holdings<I> {
     /// The total up to which `identity` may add more: `limit`, plus what another identity holds beyond half of it.
     pub fn limit_for(&self, identity: Option<I>, limit: u64) -> u64 {
         match self.largest() {
-            Some(largest) if Some(largest) != identity && limit >= LEAST_SHARED => {
-                limit.saturating_add(self.amount(largest).min(limit).saturating_sub(limit.div_ceil(2)))
+            Some(largest) if Some(largest) != identity => {
+                limit.saturating_add(self.amount(largest).min(limit).saturating_sub(counted_part(limit)))
             }
             _ => limit,
         }

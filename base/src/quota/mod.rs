@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 pub use self::fair::FairQueue;
-pub use self::holdings::{Holdings, reserve};
+pub use self::holdings::{Holdings, counted_part, reserve};
 pub use self::impatience::Impatience;
 pub use self::ledger::{Exceeded, Holder, Ledger, Limits, Tier};
 pub use self::round_robin::RoundRobin;

@@ -69,7 +69,7 @@ fn p12_a_broker_holds_as_much_as_it_leaves_to_the_others() {
 fn subscriptions_leave_room_for_packets() {
     let budgets = Budgets::new(0, 80 * MIB);
     budgets.book(BrokerId(1), 0, 29 * MIB);
-    assert_eq!([MIB, MIB + KIB].map(|more| budgets.has_room(BrokerId(1), more)), [true, false]);
+    assert_eq!([MIB, MIB + KIB].map(|more| budgets.has_room(BrokerId(1), None, more)), [true, false]);
     assert_eq!(budgets.of(A).hold().resize(10 * MIB), Ok(()));
 }
 

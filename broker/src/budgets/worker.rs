@@ -8,17 +8,19 @@ use rookery_base::ids::BrokerId;
 use rookery_shard::worker_api::Owner;
 
 use super::Budgets;
+use super::identities::KeptByIdentities;
 use crate::core::MemoryBudget;
 
 #[derive(Debug)]
 pub struct WorkerBudget {
     budgets: Arc<Budgets>,
     booked: Mutex<BTreeMap<BrokerId, usize>>,
+    attributed: Mutex<KeptByIdentities>,
 }
 
 impl WorkerBudget {
     pub fn new(budgets: Arc<Budgets>) -> Self {
-        Self { budgets, booked: Mutex::default() }
+        Self { budgets, booked: Mutex::default(), attributed: Mutex::default() }
     }
 }
 
@@ -33,8 +35,13 @@ impl MemoryBudget for WorkerBudget {
         self.budgets.book(broker, before, now);
     }
 
-    fn has_room(&self, broker: BrokerId, more: usize) -> bool {
-        self.budgets.has_room(broker, more)
+    fn attribute(&self, broker: BrokerId, owner: Owner, before: usize, now: usize) {
+        self.attributed.lock().book(broker, owner, before, now);
+        self.budgets.attribute(broker, owner, before, now);
+    }
+
+    fn has_room(&self, broker: BrokerId, owner: Option<Owner>, more: usize) -> bool {
+        self.budgets.has_room(broker, owner, more)
     }
 
     fn has_room_to_store(&self, broker: BrokerId, owner: Option<Owner>, more: usize) -> bool {
@@ -45,6 +52,9 @@ impl MemoryBudget for WorkerBudget {
 impl Drop for WorkerBudget {
     fn drop(&mut self) {
         self.booked.get_mut().iter().for_each(|(broker, bytes)| self.budgets.book(*broker, *bytes, 0));
+        for (broker, owner, bytes) in self.attributed.get_mut().iter() {
+            self.budgets.attribute(broker, owner, bytes, 0);
+        }
     }
 }
 
@@ -59,8 +69,11 @@ mod tests {
         one.book(BrokerId(1), 0, 500);
         one.book(BrokerId(1), 500, 300);
         other.book(BrokerId(1), 0, 40);
-        assert_eq!(budgets.stats().clients, 340);
+        one.attribute(BrokerId(1), Owner::MIN, 0, 200);
+        other.attribute(BrokerId(1), Owner::MIN, 0, 30);
+        let held = || (budgets.stats().clients, budgets.identities.lock().of(BrokerId(1), Owner::MIN));
+        assert_eq!(held(), (340, 230));
         drop(one);
-        assert_eq!(budgets.stats().clients, 40);
+        assert_eq!(held(), (40, 30));
     }
 }

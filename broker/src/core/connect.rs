@@ -21,8 +21,10 @@ use super::{Admitted, ConnKey, Core, Effect, View};
 use crate::mqtt::codec::{Packet, PacketType, ReasonCode, Sender, decode};
 use crate::mqtt::session::{Ending, Session, Tolerance, allow, connect};
 
-const NOT_SERVING: Ending =
-    Ending::with(ReasonCode::SERVER_UNAVAILABLE, "this node is not serving clients at the moment");
+const NOT_SERVING: Ending = Ending::with(
+    ReasonCode::SERVER_UNAVAILABLE,
+    "this node has no lease: it is starting or stopping, or does not reach a majority",
+);
 const NOT_STORED: Ending =
     Ending::with(ReasonCode::IMPLEMENTATION_SPECIFIC, "the session's shard did not store the subscription");
 const SHARD_FULL: Ending =
@@ -152,7 +154,8 @@ impl Core {
             self.note_refused_connect(key, Some(broker), &client, WILL_DROPPED);
         }
         // The connection is counted before its claim, which ends the client's connection at any node.
-        let refusal = if !self.tenants.may_keep(broker, more_for_will(&self.clients, &admitted, will_bytes)) {
+        let for_will = more_for_will(&self.clients, &admitted, will_bytes);
+        let refusal = if !self.tenants.may_keep(broker, ownership.owner, for_will) {
             Some(NO_MEMORY)
         } else if !self.tenants.take_connection(broker, &client, admitted.settings.connections) {
             Some(TOO_MANY_CONNECTIONS)
@@ -247,7 +250,7 @@ impl Core {
             Some(Ending::with(ReasonCode::NOT_AUTHORIZED, withdrawn.what))
         } else if self.is_cut_off && !view.serves_cut_off(admitted.broker) {
             Some(CUT_OFF)
-        } else if !self.tenants.may_keep(admitted.broker, more) {
+        } else if !self.tenants.may_keep(admitted.broker, admitted.ownership.owner, more) {
             Some(NO_MEMORY)
         } else if !self.may_store_session(admitted, grant, will_bytes) {
             Some(NO_SESSION_MEMORY)
@@ -277,6 +280,7 @@ impl Core {
         );
         self.feeds.begin(&mut client, QueueState::default());
         self.tenants.count_session(tenant, client.kept_bytes());
+        self.tenants.attribute(client.admitted(), 0, client.kept_bytes());
         if grant.is_some_and(|grant| grant.present) {
             self.begin_resume(key, connect, client, out);
         } else {

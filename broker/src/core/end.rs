@@ -230,6 +230,7 @@ impl Core {
         let tenant = client.tenant();
         self.tenants[tenant].connection_ended(buffered);
         self.tenants.uncount_session(tenant, client.kept_bytes());
+        self.tenants.attribute(client.admitted(), client.kept_bytes(), 0);
         if client.leave_connection_limit() {
             self.tenants.give_connection(client.broker(), client.id());
         }

@@ -144,7 +144,7 @@ impl Core {
                 _ => message.payload.len().min(PAYLOAD_BYTES),
             };
             let bytes = 2 * size_of::<(String, Flow)>() + texts + payload;
-            if self.tenants.may_keep(broker, bytes) {
+            if self.tenants.may_keep(broker, None, bytes) {
                 self.tenants.book(broker, 0, bytes);
                 sampler.bytes += bytes;
                 sampler.count(self.calendar.at(self.clock), client, message, weight);

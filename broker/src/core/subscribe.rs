@@ -19,7 +19,7 @@ use super::consume::consumers_for;
 use super::gates::{GateId, Waiting};
 use super::keys::{FOR_TURN, TenantIndex};
 use super::read::Fault;
-use super::tenants::{Interest, Options, is_shared};
+use super::tenants::{Interest, Options, is_shared, of_subscription};
 use super::{Attempt, ConnKey, Core, Effect};
 use crate::mqtt::codec::{
     Packet, PacketId, QoS, ReasonCode, ReasonProperties, Suback, Subscribe, SubscribeFilter, Unsuback, Unsubscribe,
@@ -187,7 +187,9 @@ impl Core {
         out: &mut Vec<Effect>,
     ) -> Option<u64> {
         let client = self.clients.subscriber(key)?;
-        client.subscribed(filter.clone());
+        if client.subscribed(filter.clone()) {
+            self.tenants.attribute(client.admitted(), 0, of_subscription(filter));
+        }
         let tenant = &mut self.tenants[client.tenant()];
         let (broker, token) = (tenant.broker(), self.barriers.last_token + 1);
         let need = match options.qos {
@@ -334,6 +336,7 @@ impl Core {
         let Some(client) = self.clients.active(key) else { return ReasonCode::NO_SUBSCRIPTION_EXISTED };
         let Some(filter) = client.unsubscribed(filter) else { return ReasonCode::NO_SUBSCRIPTION_EXISTED };
         let tenant = client.tenant();
+        self.tenants.attribute(client.admitted(), of_subscription(&filter), 0);
         if let Some(counted) = client.uncount_for(&filter) {
             self.tenants.give_subscriber(client.broker(), counted);
         }
@@ -353,6 +356,7 @@ impl Core {
     pub(super) fn forget_subscriptions(&mut self, key: ConnKey, client: &Client, out: &mut Vec<Effect>) {
         self.uncount_all(client);
         for filter in client.filters() {
+            self.tenants.attribute(client.admitted(), of_subscription(filter), 0);
             self.withdraw(key, client.tenant(), filter.clone(), out);
         }
     }

@@ -83,7 +83,7 @@ impl Core {
         let bytes = size_of::<TracedStep>()
             + [client, topic, detail].map(|text| text.len().min(TRACED_TEXT)).iter().sum::<usize>();
         for trace in all.iter_mut().filter(|trace| trace.wanted.wants(client, topic)) {
-            if trace.steps.len() >= STEPS || !self.tenants.may_keep(broker, bytes) {
+            if trace.steps.len() >= STEPS || !self.tenants.may_keep(broker, None, bytes) {
                 trace.missed += 1;
                 continue;
             }

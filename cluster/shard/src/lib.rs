@@ -50,6 +50,7 @@ pub use queues::attempts::{Attempts, Failure};
 pub use queues::ceiling::ShardCeiling;
 pub use queues::extras::Drops;
 pub use queues::filters::{Demand, FilterChange, QueuedFilters, is_queued};
+pub use queues::identities::{LargestIdentities, ShortOwner};
 pub use queues::partitions::{NamedPartition, PartitionOptions, PartitionTerms, SavedPartition};
 pub use queues::queue::{Progress, Queue, SEND_WINDOW, SERVED_SLACK, Stop};
 pub use queues::queue_limits::{BrokerFill, QueueLimits, QueueSize, WhenFull};

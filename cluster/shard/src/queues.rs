@@ -7,6 +7,7 @@ pub(crate) mod dead_letters;
 pub(crate) mod enqueue;
 pub(crate) mod extras;
 pub(crate) mod filters;
+pub(crate) mod identities;
 pub(crate) mod invariants;
 pub(crate) mod once;
 pub(crate) mod partitions;
@@ -33,12 +34,14 @@ use serde::{Deserialize, Serialize};
 
 use self::ceiling::{Reserved, Reserves};
 use self::extras::BrokerExtras;
+use self::identities::IdentityUsage;
 use self::once::Seen;
 use self::partitions::NamedPartition;
 use self::queue::{Progress, Queue};
 use self::queue_limits::{QueueLimits, QueueSize};
 use self::shared::SharedQueue;
 use super::news::{Fate, Messages, News};
+use super::worker_api::Owner;
 use super::{ClaimKey, Claimant, Outcome, Refusal, ShardState};
 
 /// About the bytes that a message takes in a file besides its topic and content.
@@ -90,6 +93,9 @@ pub(super) struct Queues {
     /// Derived from `by_id`.
     #[serde(skip)]
     pub(super) usage: QueueUsage,
+    /// Derived from `by_id`.
+    #[serde(skip)]
+    pub(super) identities: IdentityUsage,
     /// When queues may have an expired message. Derived from `by_id`.
     #[serde(skip)]
     pub(super) due: BTreeSet<(UnixMillis, QueueId)>,
@@ -116,6 +122,11 @@ impl Queues {
         self.commands = self.commands.wrapping_add(1);
     }
 
+    /// The session with this queue has that owner now.
+    pub(super) fn set_owner(&mut self, session: SessionId, owner: Option<Owner>) {
+        self.change(session.into(), |queue| queue.identity = owner.map(Into::into));
+    }
+
     pub(super) fn add(&mut self, id: QueueId, owner: &ClaimKey) {
         self.by_id.entry(id).or_insert_with(|| Box::new(Queue::new(owner.clone())));
     }
@@ -124,7 +135,7 @@ impl Queues {
     pub(super) fn change<T>(&mut self, id: QueueId, change: impl FnOnce(&mut Queue) -> T) -> Option<T> {
         let queue = self.by_id.get_mut(&id)?;
         let (size, due, next) = (queue.size(), queue.due(), queue.next());
-        let attempted = queue.attempted();
+        let (attempted, identity) = (queue.attempted(), queue.identity);
         let reserved = Reserved::by(queue);
         let result = change(queue);
         if Reserved::by(queue) != reserved {
@@ -144,6 +155,12 @@ impl Queues {
             if held.messages == 0 {
                 self.usage.remove(&queue.owner.broker);
             }
+        }
+        if queue.identity == identity {
+            self.identities.resize(queue.owner.broker, identity, size, queue.size());
+        } else {
+            self.identities.resize(queue.owner.broker, identity, size, QueueSize::default());
+            self.identities.resize(queue.owner.broker, queue.identity, QueueSize::default(), queue.size());
         }
         let finished = size + QueueSize { messages: queue.next() - next, bytes: 0 } - queue.size();
         if finished.messages > 0 {

@@ -267,6 +267,7 @@ impl ShardState {
                 if self.has_queues() && !had_queues {
                     for (key, session) in &self.sessions {
                         self.queues.add(session.id.into(), key);
+                        self.queues.set_owner(session.id, session.owner);
                         if session.home.is_none() {
                             self.queues.change(session.id.into(), Queue::lose_identifiers);
                         }

@@ -177,7 +177,7 @@ impl Appender {
         let host = &self.config.host;
         let terms = |broker| (host.limits(broker).each, self.pressure.lock().fill(broker));
         let ceiling = |broker| {
-            let ceiling = host.ceiling(broker)?;
+            let ceiling = host.limits(broker).ceiling?;
             let elsewhere = self.pressure.lock().held_outside(broker, shard);
             Some(ShardCeiling::new(ceiling, elsewhere, self.config.shards.len()))
         };

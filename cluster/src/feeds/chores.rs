@@ -15,10 +15,11 @@ use rookery_base::clock::{Moment, UnixMillis};
 use rookery_base::consensus::BoxFuture;
 use rookery_base::ids::{BrokerId, GroupId, LogIndex, QueueId, SessionId, SessionName};
 use rookery_base::level::Level;
-use rookery_shard::{BrokerTerms, ClaimKey, Command, Lifetime, Reading, SessionTerms, ShardState, Trim};
+use rookery_shard::{BrokerFill, BrokerTerms, ClaimKey, Command, Lifetime, Reading, SessionTerms, ShardState, Trim};
 use rookery_storage::messages::{Amount, Key, MessageStore};
 use tokio::time::sleep;
 
+use super::pressure::Fullness;
 use super::replica::Replica;
 use super::usage::ShardUsage;
 use super::{DiskFill, Feeds, FeedsConfig, named};
@@ -43,8 +44,8 @@ struct Memory {
     /// The shared queues that had no members with sessions at the last sweep.
     unused: BTreeSet<ClaimKey>,
     agreed: named::Agreed,
-    /// The index of the metadata and the full brokers when the shard last had the right terms for all brokers.
-    terms_as_of: Option<(LogIndex, BTreeSet<BrokerId>)>,
+    /// The index of the metadata and the brokers' fullness when the shard last had the right terms for all brokers.
+    terms_as_of: Option<(LogIndex, BTreeMap<BrokerId, Fullness>)>,
     /// See [`FeedsHost::session_terms`](super::FeedsHost::session_terms). Read again together with the brokers' terms.
     session_terms: Vec<(ClaimKey, SessionTerms)>,
     /// The queues for which links wait.
@@ -103,8 +104,8 @@ pub(super) async fn run(feeds: Feeds) {
                     if replica.read(ShardState::has_closed_gate) {
                         watch_abandoned(&replica);
                     }
-                    let full = feeds.0.pressure.lock().full_brokers();
-                    let work = |memory| lead(config.clone(), shard, replica, full, memory).boxed();
+                    let fills = feeds.0.pressure.lock().fills();
+                    let work = |memory| lead(config.clone(), shard, replica, fills, memory).boxed();
                     running.extend(idle.remove(&shard).map(work));
                 }
                 let now = config.clock.now();
@@ -135,7 +136,7 @@ async fn lead(
     config: Arc<FeedsConfig>,
     shard: GroupId,
     replica: Replica,
-    full: BTreeSet<BrokerId>,
+    fills: BTreeMap<BrokerId, Fullness>,
     mut memory: Memory,
 ) -> Done {
     for (broker, reached) in replica.read(|state| Vec::from_iter(state.refusing_brokers())) {
@@ -145,7 +146,7 @@ async fn lead(
         }
     }
     if replica.read(|state| state.level()) >= Level::WORK_QUEUES {
-        follow_terms(&config, shard, &replica, full, &mut memory).await;
+        follow_terms(&config, shard, &replica, fills, &mut memory).await;
         follow_session_terms(&config, shard, &replica, &memory).await;
         find_stalled(&config, shard, &replica, &mut memory).await;
     }
@@ -164,15 +165,17 @@ async fn lead(
     Done::Shard(shard, memory)
 }
 
-/// Tells the shard the limits that also apply to what already waits. `full` are the brokers whose queues are full.
+/// Tells the shard the limits that also apply to what already waits.
 async fn follow_terms(
     config: &FeedsConfig,
     shard: GroupId,
     replica: &Replica,
-    full: BTreeSet<BrokerId>,
+    mut fills: BTreeMap<BrokerId, Fullness>,
     memory: &mut Memory,
 ) {
-    let as_of = (config.meta.applied(), full);
+    // So a shard gets the terms of a full broker as soon as it has the broker's first queue.
+    fills.retain(|broker, _| replica.read(|state| state.tally(*broker).has_queues()));
+    let as_of = (config.meta.applied(), fills);
     if memory.terms_as_of.as_ref() == Some(&as_of) {
         return;
     }
@@ -181,10 +184,12 @@ async fn follow_terms(
     let mut commands = Vec::new();
     for (broker, known) in known {
         let limits = config.host.limits(broker);
+        let Fullness { fill, filled_by } = as_of.1.get(&broker).copied().unwrap_or_default();
         let terms = BrokerTerms {
             age: NonZeroU32::new(limits.each.age),
             session_expiry: limits.session_expiry,
-            is_full: as_of.1.contains(&broker),
+            is_full: fill != BrokerFill::Room,
+            filled_by,
         };
         commands.extend((terms != known).then_some(Command::Terms(broker, terms)));
     }

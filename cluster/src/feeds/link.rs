@@ -321,8 +321,8 @@ impl Link {
                 config.weigh_retained(&self.pressure, &[disks.replicas, disks.others]);
                 config.press(&self.pressure, |it| it.on_disks(shard, disks));
             }
-            Reply::Usage { changes, is_whole } => return self.take(super::usage::with_steps(changes, is_whole)),
-            Reply::UsageWithSteps { changes, is_whole } => {
+            Reply::Usage { changes, is_whole } => return self.take(super::usage::detailed(changes, is_whole)),
+            Reply::DetailedUsage { changes, is_whole } => {
                 let limits = |broker| config.host.limits(broker);
                 config.press(&self.pressure, |it| it.on_usage(shard, (changes, is_whole), limits));
             }

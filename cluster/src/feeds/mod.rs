@@ -73,8 +73,6 @@ const READERS_OF_DROPPED: usize = 64;
 pub trait FeedsHost: Send + Sync + 'static {
     /// What a broker's queues may hold.
     fn limits(&self, broker: BrokerId) -> BrokerQueueLimits;
-    /// The operator's ceiling on all queues of a broker together.
-    fn ceiling(&self, broker: BrokerId) -> Option<QueueSize>;
     /// The named queues of all brokers, and the index of the metadata that has them.
     fn named_queues(&self) -> (LogIndex, Vec<Arc<Vec<NamedQueue>>>);
     /// The sessions of all push subscriptions, with the limits of their queues.
@@ -266,6 +264,17 @@ impl Feeds {
     /// The number of shards for which this node refuses publishes, because a disk is nearly full.
     pub fn shards_without_room(&self) -> usize {
         self.0.pressure.lock().shards_without_room()
+    }
+
+    /// How full this node's disk is.
+    pub fn disk_fill(&self) -> DiskFill {
+        self.0.pressure.lock().own_disk()
+    }
+
+    /// The queued and retained bytes of each broker that has any.
+    pub fn stored_bytes(&self) -> BTreeMap<BrokerId, u64> {
+        let retained = self.0.config.host.retained_bytes();
+        self.0.pressure.lock().stored_bytes(retained)
     }
 
     fn set_disk_fill(&self, fill: DiskFill) {

@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use rookery_base::ids::{BrokerId, GroupId, LogIndex};
 use rookery_base::level::Level;
 use rookery_base::limits::{SMALL_BROKER_BYTES, disk_low_watermark, disk_reserve};
+use rookery_base::quota::counted_part;
 use rookery_shard::worker_api::Refusals;
-use rookery_shard::{BrokerFill, QueueLimits, QueueSize, WhenFull};
+use rookery_shard::{BrokerFill, QueueLimits, QueueSize, ShortOwner, WhenFull};
 use serde::{Deserialize, Serialize};
 
 use super::usage::BrokerUsage;
@@ -21,11 +22,21 @@ pub struct BrokerQueueLimits {
     pub each: QueueLimits,
     /// All of them together, in all shards.
     pub total: QueueSize,
+    /// The operator's ceiling on them. Several identities may exceed `total` together, but not this.
+    pub ceiling: Option<QueueSize>,
     /// How long a session may be offline, seconds. `None` if the broker is unknown.
     pub session_expiry: Option<u32>,
     /// The step of the broker's latest pause, or 0. A shard's usage counts only if its gate has opened since then. Any other
     /// report may include queues that have moved to another shard.
     pub last_pause: LogIndex,
+}
+
+/// How the queues of a broker compare with their total limit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Fullness {
+    pub fill: BrokerFill,
+    /// See [`rookery_shard::BrokerTerms::filled_by`].
+    pub filled_by: Option<ShortOwner>,
 }
 
 /// How full a disk is. That decides which brokers may still queue or retain messages on it.
@@ -80,10 +91,10 @@ pub(super) struct Pressure {
     own_disk: DiskFill,
     /// Each shard's last report of [`Disks::others`].
     other_disks: BTreeMap<GroupId, DiskFill>,
-    /// Only brokers and shards with messages. Each size has the step of its report.
-    usage: BTreeMap<BrokerId, BTreeMap<GroupId, (QueueSize, LogIndex)>>,
-    /// Only brokers without room.
-    fills: BTreeMap<BrokerId, BrokerFill>,
+    /// Only brokers and shards with messages.
+    usage: BTreeMap<BrokerId, BTreeMap<GroupId, BrokerUsage>>,
+    /// Only brokers for which it is not the default.
+    fills: BTreeMap<BrokerId, Fullness>,
     /// The bytes of each broker's retained messages. Kept up to date only while a disk is low.
     retained: BTreeMap<BrokerId, u64>,
     refusals: Refusals,
@@ -92,25 +103,24 @@ pub(super) struct Pressure {
 
 impl Pressure {
     pub(super) fn fill(&self, broker: BrokerId) -> BrokerFill {
-        self.fills.get(&broker).copied().unwrap_or_default()
+        self.fills.get(&broker).copied().unwrap_or_default().fill
     }
 
-    /// The brokers whose queues have reached their total limit.
-    pub(super) fn full_brokers(&self) -> BTreeSet<BrokerId> {
-        self.fills.keys().copied().collect()
+    /// The brokers whose queues have reached their total limit, or of which one identity has half.
+    pub(super) fn fills(&self) -> BTreeMap<BrokerId, Fullness> {
+        self.fills.clone()
     }
 
     /// Takes a shard's report of usage.
     pub(super) fn on_usage(
         &mut self,
         shard: GroupId,
-        (changes, is_whole): (Vec<BrokerUsage>, bool),
+        (changes, is_whole): (Vec<(BrokerId, BrokerUsage)>, bool),
         limits: impl Fn(BrokerId) -> BrokerQueueLimits,
     ) {
         let earlier = self.usage.iter().filter(|(_, shards)| is_whole && shards.contains_key(&shard));
-        let mut all: BTreeMap<_, _> =
-            earlier.map(|(broker, _)| (*broker, (QueueSize::default(), LogIndex(0)))).collect();
-        all.extend(changes.into_iter().map(|(broker, size, step)| (broker, (size, step))));
+        let mut all: BTreeMap<_, _> = earlier.map(|(broker, _)| (*broker, BrokerUsage::default())).collect();
+        all.extend(changes);
         for (broker, report) in all {
             self.usage.entry(broker).or_default().insert(shard, report);
             self.compare(broker, limits(broker));
@@ -124,37 +134,62 @@ impl Pressure {
     }
 
     /// Drops the empty and outdated reports, and compares the rest with the limit.
-    fn compare(&mut self, broker: BrokerId, BrokerQueueLimits { each, total, last_pause, .. }: BrokerQueueLimits) {
+    fn compare(&mut self, broker: BrokerId, limits: BrokerQueueLimits) {
         let shards = self.usage.entry(broker).or_default();
-        shards.retain(|_, (size, step)| size.messages > 0 && *step >= last_pause);
+        shards.retain(|_, usage| usage.size.messages > 0 && usage.step >= limits.last_pause);
         if shards.is_empty() {
             self.usage.remove(&broker);
         }
-        let fill = self.held(broker).map(|held| BrokerFill::of(held, total)).filter(|fill| *fill != BrokerFill::Room);
+        let fullness = self.held(broker).map_or_else(Fullness::default, |held| Fullness {
+            fill: BrokerFill::of(held, limits.total),
+            filled_by: self.filled_by(broker, held, limits),
+        });
         self.fills.remove(&broker);
-        self.fills.extend(fill.map(|fill| (broker, fill)));
-        let refuses = fill.is_some() && each.when_full == WhenFull::Refuse;
+        self.fills.extend((fullness != Fullness::default()).then_some((broker, fullness)));
+        let refuses = fullness.fill != BrokerFill::Room && limits.each.when_full == WhenFull::Refuse;
         self.has_changed |= set(&mut self.refusals.brokers, broker, refuses);
+        self.has_changed |= set(&mut self.refusals.filled_by_one, broker, refuses && fullness.filled_by.is_some());
+    }
+
+    /// An identity counts for only half of the limit against the others. So it is found before the broker is full, and the
+    /// shards know it by then.
+    fn filled_by(&self, broker: BrokerId, held: QueueSize, limits: BrokerQueueLimits) -> Option<ShortOwner> {
+        let half = QueueSize { messages: counted_part(limits.total.messages), bytes: counted_part(limits.total.bytes) };
+        if !held.reaches(half) || limits.ceiling.is_some_and(|ceiling| held.reaches(ceiling)) {
+            return None;
+        }
+        let mut identities = BTreeMap::<ShortOwner, QueueSize>::new();
+        for (owner, size) in self.usage.get(&broker)?.values().flat_map(|usage| &usage.largest) {
+            let sum = identities.entry(*owner).or_default();
+            *sum = *sum + *size;
+        }
+        let leaves_room = |own: QueueSize| !(held - (own - half)).reaches(limits.total);
+        identities.into_iter().find(|(_, own)| own.reaches(half) && leaves_room(*own)).map(|(owner, _)| owner)
     }
 
     pub(super) fn held(&self, broker: BrokerId) -> Option<QueueSize> {
-        self.usage.get(&broker).map(|shards| shards.values().fold(QueueSize::default(), |all, (one, _)| all + *one))
+        self.usage.get(&broker).map(|shards| shards.values().fold(QueueSize::default(), |all, one| all + one.size))
     }
 
     /// What a broker's queues hold in the other shards.
     pub(super) fn held_outside(&self, broker: BrokerId, shard: GroupId) -> QueueSize {
         let others = self.usage.get(&broker).into_iter().flatten().filter(|(other, _)| **other != shard);
-        others.fold(QueueSize::default(), |all, (_, (one, _))| all + *one)
+        others.fold(QueueSize::default(), |all, (_, one)| all + one.size)
+    }
+
+    /// The queued bytes of each broker, added to its `retained` ones.
+    pub(super) fn stored_bytes(&self, mut retained: BTreeMap<BrokerId, u64>) -> BTreeMap<BrokerId, u64> {
+        for broker in self.usage.keys() {
+            *retained.entry(*broker).or_default() += self.held(*broker).unwrap_or_default().bytes;
+        }
+        retained
     }
 
     /// A broker is large if its queued and retained bytes are at least the average of the brokers with messages.
     fn find_large_brokers(&mut self) {
         let mut large = BTreeSet::new();
         if self.is_any_disk_low() {
-            let mut held = self.retained.clone();
-            for broker in self.usage.keys() {
-                *held.entry(*broker).or_default() += self.held(*broker).unwrap_or_default().bytes;
-            }
+            let held = self.stored_bytes(self.retained.clone());
             let average = held.values().sum::<u64>() / held.len().max(1) as u64;
             large
                 .extend(held.into_iter().filter(|(_, bytes)| *bytes >= average.max(SMALL_BROKER_BYTES)).map(|it| it.0));
@@ -187,6 +222,10 @@ impl Pressure {
             self.has_changed = true;
             self.find_large_brokers();
         }
+    }
+
+    pub(super) fn own_disk(&self) -> DiskFill {
+        self.own_disk
     }
 
     /// Takes the state of this node's disk, which has retained messages even if it has no replica of a shard.
@@ -222,6 +261,8 @@ fn set<T: Ord>(members: &mut BTreeSet<T>, member: T, is_in: bool) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use rookery_shard::worker_api::ANONYMOUS;
+
     use super::*;
 
     const MIB: u64 = 1 << 20;
@@ -230,7 +271,7 @@ mod tests {
     fn holds(pressure: &mut Pressure, broker: u128, bytes: u64) {
         let size = QueueSize { messages: bytes.min(1), bytes };
         let total = QueueSize { messages: u64::MAX, bytes: u64::MAX };
-        pressure.on_usage(SHARD, (vec![(BrokerId(broker), size, LogIndex(0))], false), |_| BrokerQueueLimits {
+        pressure.on_usage(SHARD, (vec![(BrokerId(broker), size.into())], false), |_| BrokerQueueLimits {
             total,
             ..<_>::default()
         });
@@ -293,7 +334,9 @@ mod tests {
     fn a_moved_queue_counts_once_although_the_reports_of_its_source_are_late() {
         let (broker, source, target) = (BrokerId(1), SHARD, GroupId(2));
         let size = |messages: u64| QueueSize { messages, bytes: messages };
-        let report = |messages: u64, step: u64| (vec![(broker, size(messages), LogIndex(step))], false);
+        let report = |messages: u64, step: u64| {
+            (vec![(broker, BrokerUsage { step: LogIndex(step), ..size(messages).into() })], false)
+        };
         let before = BrokerQueueLimits { total: size(16), ..<_>::default() };
         let after = BrokerQueueLimits { last_pause: LogIndex(5), ..before };
         let mut pressure = Pressure::default();
@@ -306,6 +349,29 @@ mod tests {
         assert_eq!((pressure.held(broker), pressure.fill(broker)), (Some(size(10)), BrokerFill::Room));
         pressure.on_usage(source, report(2, 6), |_| after);
         assert_eq!(pressure.held(broker), Some(size(12)), "the queues that have stayed count again");
+    }
+
+    /// Whether an identity with `own` bytes in each of two shards has filled a refusing broker that may hold 100, and
+    /// whether all publishes are refused.
+    fn filled(own: u64, others: u64, ceiling: Option<u64>) -> (bool, bool) {
+        let size = |bytes| QueueSize { messages: 1, bytes };
+        let most = |bytes| QueueSize { messages: u64::MAX, bytes };
+        let each = QueueLimits { when_full: WhenFull::Refuse, ..QueueLimits::default() };
+        let limits = BrokerQueueLimits { each, total: most(100), ceiling: ceiling.map(most), ..<_>::default() };
+        let (mut pressure, broker) = (Pressure::default(), BrokerId(1));
+        for (shard, bytes) in [(1, own), (2, own + others)] {
+            let usage = BrokerUsage { largest: [(ANONYMOUS.into(), size(own))].into(), ..size(bytes).into() };
+            pressure.on_usage(GroupId(shard), (vec![(broker, usage)], false), |_| limits);
+        }
+        let is_filled = pressure.fills().get(&broker).is_some_and(|it| it.filled_by == Some(ANONYMOUS.into()));
+        (is_filled, pressure.refusals.is_full_for_all(broker))
+    }
+
+    #[test]
+    fn one_identity_leaves_half_of_the_limit_to_the_others_but_not_beyond_the_ceiling() {
+        assert_eq!([24, 25, 50, 500].map(|own| filled(own, 49, None).0), [false, true, true, true]);
+        assert_eq!([49, 50].map(|others| filled(50, others, None)), [(true, false), (false, true)]);
+        assert_eq!([19, 20].map(|others| filled(50, others, Some(120))), [(true, false), (false, true)]);
     }
 
     #[test]

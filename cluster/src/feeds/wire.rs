@@ -78,9 +78,9 @@ pub(super) enum Reply {
     Announced(u64, Announced),
     /// Answers [`Request::CountSessions`] with this ticket.
     Sessions(u64, SessionCount),
-    /// Replaces `Usage` if one of the brokers has been moved or restored.
-    UsageWithSteps {
-        changes: Vec<BrokerUsage>,
+    /// Replaces `Usage` if one of the brokers has been moved or restored, or has messages for sessions with an owner.
+    DetailedUsage {
+        changes: Vec<(BrokerId, BrokerUsage)>,
         is_whole: bool,
     },
 }

@@ -3,6 +3,7 @@
 use rookery_broker::mqtt::codec::ReasonCode;
 
 use super::*;
+use crate::dev::until;
 use crate::harness::{next_message, refusal, three};
 
 #[tokio::test]
@@ -17,6 +18,29 @@ async fn anonymous_clients_leave_room_for_a_user() {
     forbidden_messages_take_no_room(&cluster, &mut ann).await;
     retained_messages_are_shared(&cluster, &mut ann).await;
     sessions_are_shared(&cluster).await;
+}
+
+#[tokio::test]
+#[ignore = "cluster: starts real nodes"]
+async fn anonymous_queues_do_not_stop_the_messages_of_a_user() {
+    let cluster = three().await;
+    admin(&cluster, "user create ann --password pw").await;
+    broker(&cluster, "update", "--set queued_messages=16 --set queue_messages=1000 --set queue_full=refuse").await;
+    broker(&cluster, "anonymous", "--subscribe guests/# --publish guests/#").await;
+    for (who, filter) in [("hoarder", "guests/#"), ("device ann pw", "commands")] {
+        let mut client = session(&cluster, who).await.expect("connects");
+        assert!(may_subscribe(&mut client, filter).await);
+        client.disconnect().await.expect("leaves");
+    }
+    let mut ann = log_in(&cluster, 1, "sender ann pw").await.expect("is a user");
+    for _ in 0..16 {
+        ann.publish("guests/1", "x", QoS::AtLeastOnce, false).await.expect("has room");
+    }
+    let is_refused = async || ann.publish("guests/1", "x", QoS::AtLeastOnce, false).await.is_err();
+    until("the anonymous queue is full", is_refused).await.expect("it has a limit");
+    ann.publish("commands", "x", QoS::AtLeastOnce, false).await.expect("has room");
+    let mut device = session(&cluster, "device ann pw").await.expect("resumes");
+    assert_eq!(next_message(&mut device).await.0, "commands");
 }
 
 async fn session(cluster: &Cluster, who: &str) -> Result<Client, ClientError> {

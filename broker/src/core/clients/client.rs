@@ -279,9 +279,9 @@ impl Client {
         self.filters.contains_key(filter)
     }
 
-    /// Adds a subscription.
-    pub fn subscribed(&mut self, filter: Arc<str>) {
-        self.filters.insert(filter, ());
+    /// Adds a subscription. Returns whether it is new.
+    pub fn subscribed(&mut self, filter: Arc<str>) -> bool {
+        self.filters.insert(filter, ()).is_none()
     }
 
     /// Removes a subscription; `None` if there was none.

@@ -83,7 +83,7 @@ impl Core {
                 copy.payload = Bytes::copy_from_slice(&message.payload[..message.payload.len().min(PAYLOAD_BYTES)]);
             }
             let bytes = copy.bytes();
-            if tap.bytes + bytes <= Tapped::MAX_BYTES && self.tenants.may_keep(broker, bytes) {
+            if tap.bytes + bytes <= Tapped::MAX_BYTES && self.tenants.may_keep(broker, None, bytes) {
                 self.tenants.book(broker, 0, bytes);
                 tap.bytes += bytes;
                 tap.seen.messages.push(copy);

@@ -23,14 +23,17 @@ const FREE_WILL_BYTES: usize = 1 << 10;
 pub trait MemoryBudget: Send + Sync + std::fmt::Debug {
     /// What the broker keeps on one worker has changed from `before` to `now` bytes.
     fn book(&self, broker: BrokerId, before: usize, now: usize);
-    /// Whether the broker may keep `more` bytes.
-    fn has_room(&self, broker: BrokerId, more: usize) -> bool;
+    /// A part of that, which belongs to clients of `owner`, has changed from `before` to `now` bytes.
+    fn attribute(&self, broker: BrokerId, owner: Owner, before: usize, now: usize);
+
+    /// Whether the broker may keep `more` bytes for a client of `owner`.
+    fn has_room(&self, broker: BrokerId, owner: Option<Owner>, more: usize) -> bool;
     /// Whether the node's replicas of shards have room for `more` bytes of a session of `owner`.
     fn has_room_to_store(&self, broker: BrokerId, owner: Option<Owner>, more: usize) -> bool;
 }
 
 /// The memory for a client's subscription of `filter`.
-pub(super) fn of_subscription(filter: &str) -> usize {
+pub fn of_subscription(filter: &str) -> usize {
     SUBSCRIPTION_BYTES + COPIES * filter.len() + of_wildcards(filter)
 }
 

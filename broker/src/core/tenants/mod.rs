@@ -26,11 +26,12 @@ use slab::Slab;
 pub use self::account::{MemoryLimit, Usage};
 pub use self::counts::{Counts, Figures, Traffic};
 pub use self::groups::{GroupId, Member};
-pub use self::kept_bytes::{MemoryBudget, of_consumers, of_session, of_will};
+pub use self::kept_bytes::{MemoryBudget, of_consumers, of_session, of_subscription, of_will};
 pub use self::matches::{Matches, Receiver};
 pub use self::options::Options;
 pub use self::quota::{Quota, Tally};
 pub use self::tenant::{DROPPED, Interest, SYS, Tenant, is_shared};
+use super::Admitted;
 use super::keys::{RouteIndex, TenantIndex};
 use crate::mqtt::session::{Settings, Undelivered};
 
@@ -303,7 +304,7 @@ impl Tenants {
     }
 
     /// Checks that the tenant has room for a new subscription of `filter`, with so many `consumers`. `is_stored`: it
-    /// belongs to a persistent session of `owner`.
+    /// belongs to a persistent session. `owner` is that of its client.
     ///
     /// # Errors
     /// The label of the counter for the limit that it has reached, and the same for people.
@@ -322,7 +323,7 @@ impl Tenants {
                 "the broker's sessions have used up their share of this node's limits.session_mib",
             ));
         }
-        if !self.may_keep(broker, kept_bytes::of_subscription(filter) + of_consumers(consumers)) {
+        if !self.may_keep(broker, owner, of_subscription(filter) + of_consumers(consumers)) {
             return Err(("memory", "the broker has used up its memory on this node"));
         }
         if self.table[tenant].takes_shape(filter) {
@@ -332,13 +333,20 @@ impl Tenants {
         }
     }
 
-    /// Whether the broker's share of the node's memory has room for `more` bytes that last.
-    pub fn may_keep(&mut self, broker: BrokerId, more: usize) -> bool {
+    /// Whether the broker's share of the node's memory has room for `more` bytes that last, for a client of `owner`.
+    pub fn may_keep(&mut self, broker: BrokerId, owner: Option<Owner>, more: usize) -> bool {
         let Some(budget) = self.budget.as_deref().filter(|_| more > 0) else { return true };
         if let Some(tenant) = self.find(broker) {
             self.table[tenant].book_kept(Some(budget));
         }
-        budget.has_room(broker, more)
+        budget.has_room(broker, owner, more)
+    }
+
+    /// Something that the broker keeps for this client has changed from `before` to `now` bytes.
+    pub fn attribute(&self, client: &Admitted, before: usize, now: usize) {
+        if let Some((budget, owner)) = self.budget.as_deref().zip(client.ownership.owner).filter(|_| before != now) {
+            budget.attribute(client.broker, owner, before, now);
+        }
     }
 
     /// Whether the broker's share of the memory for shards has room for `more` bytes of `owner`.

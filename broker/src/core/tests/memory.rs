@@ -112,6 +112,25 @@ fn a_broker_without_memory_gets_no_new_sessions_but_resumes_its_own() {
 }
 
 #[test]
+fn one_identity_leaves_memory_to_the_others_and_gets_its_own_back() {
+    let (mut w, _) = world_that_keeps(100_000);
+    let fill = |w: &mut World, owner, client: &str| {
+        let ownership = Ownership { owner, ..Ownership::default() };
+        let admitted = Admitted { ownership, ..World::admitted(client) };
+        let (conn, _) = w.connecting_as(admitted, Connect::new(Version::V5, client));
+        assert_eq!(connack(w, conn), ReasonCode::SUCCESS);
+        let is_refused = |n| suback(w, conn, &format!("{client}/{n:0>300}")) == ReasonCode::QUOTA_EXCEEDED;
+        (conn, (0..1000).position(is_refused).expect("one is refused"))
+    };
+    let (guest, taken) = fill(&mut w, Some(ANONYMOUS), "a");
+    assert_eq!(fill(&mut w, Some(ANONYMOUS), "b").1, 0);
+    let (user, left) = fill(&mut w, Owner::new(7), "c");
+    assert!(left >= taken / 10, "{left} after {taken}");
+    [guest, user].into_iter().for_each(|conn| drop(w.run(Input::Closed { conn })));
+    assert_eq!(fill(&mut w, Some(ANONYMOUS), "d").1, taken);
+}
+
+#[test]
 fn a_lack_of_memory_is_a_transient_refusal() {
     let (mut w, _) = world_that_keeps(0);
     w.view.closes_on_transient = true;

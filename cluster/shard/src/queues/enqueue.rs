@@ -8,7 +8,7 @@ use rookery_storage::messages::Key;
 
 use super::append::{Addressed, Append, AppendRun, Item, Matching, Once, Publish, Receivers};
 use super::ceiling::ShardCeiling;
-use super::queue_limits::{Admission, Arrival, WhenFull};
+use super::queue_limits::{Admission, Arrival, BrokerFill, WhenFull};
 use super::queued::{Delivery, Queued, QueuedMessage, UNREAD};
 use crate::news::{Fate, Messages};
 use crate::{ClaimKey, Effect, Gate, Outcome, Queue, Refusal, ShardState};
@@ -153,7 +153,11 @@ impl ShardState {
         let lifetime = run.limits.lifetime(publish.expiry);
         let message = QueuedMessage { queued_at: at, lifetime, topic: publish.topic, content: publish.content };
         let mut body = None;
+        let terms = (run.fill != BrokerFill::Room).then(|| self.terms(run.broker));
         let taken = to.iter().filter_map(|&(queue, delivery)| {
+            let has_room =
+                terms.is_some_and(|terms| self.queue(queue).is_some_and(|it| terms.has_room_for(it.identity)));
+            let admission = if has_room { Admission { fill: BrokerFill::Room, ..admission } } else { admission };
             let pushed = match ceiling {
                 Some(ceiling) => self.push_within(ceiling, queue, &message, admission),
                 None => self.push(queue, &message, admission),

@@ -13,8 +13,10 @@ use super::attempts::Attempts;
 use super::ceiling::Excess;
 use super::extras::{Drops, QueueExtras};
 use super::filters::Demand;
+use super::identities::ShortOwner;
 use super::queue_limits::{Admission, Arrival, Bound, BrokerFill, QueueLimits, QueueSize, WhenFull};
 use super::queued::QueuedMessage;
+use super::terms::BrokerTerms;
 use crate::news::Fate;
 use crate::worker_api::{OpenPublishes, QueueState};
 use crate::{ClaimKey, ImportHead};
@@ -41,6 +43,9 @@ pub struct Queue {
     /// The client, or the shared subscription. Derived from the sessions and the shared queues.
     #[serde(skip)]
     pub(crate) owner: ClaimKey,
+    /// The owner of its session. Derived from the sessions.
+    #[serde(skip)]
+    pub(crate) identity: Option<ShortOwner>,
     /// Their positions.
     waiting: Positions,
     /// The position of the next message.
@@ -132,6 +137,7 @@ impl Queue {
         Self {
             bound: if is_link_client_id(&owner.client) { Bound::Link } else { Bound::Broker },
             owner,
+            identity: None,
             waiting: Positions::default(),
             next: 0,
             size: QueueSize::default(),
@@ -302,12 +308,14 @@ impl Queue {
     }
 
     /// Whether publishes for it must be refused, or links must wait for its client.
-    pub(crate) fn is_full(&self, limits: QueueLimits, is_broker_full: bool) -> bool {
+    pub(crate) fn is_full(&self, limits: QueueLimits, terms: BrokerTerms) -> bool {
         let (own, _) = self.limits(limits, BrokerFill::Room);
-        let lacks_broker_room =
-            is_broker_full && (self.size.reaches(SERVED_RESERVE) || self.excess().is_some_and(|it| it.is_exhausted));
+        let is_large = self.size.reaches(SERVED_RESERVE) && !terms.has_room_for(self.identity);
+        let lacks_broker_room = terms.is_full && (is_large || self.excess().is_some_and(|it| it.is_exhausted));
+        // Workers take the publishes of such a broker, so each queue of that identity must refuse them itself.
+        let has_filled_broker = terms.is_full && terms.filled_by.is_some() && terms.filled_by == self.identity;
         match self.demand_when_full(limits) {
-            Demand::Refuse => self.size.reaches(self.room(own)) || lacks_broker_room,
+            Demand::Refuse => self.size.reaches(self.room(own)) || lacks_broker_room || has_filled_broker,
             _ => self.is_read() && (self.size.reaches(own.most) || lacks_broker_room),
         }
     }

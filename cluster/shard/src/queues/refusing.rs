@@ -52,7 +52,7 @@ impl ShardState {
         let Some(queue) = self.queue(id) else { return };
         let (broker, demand) = (queue.owner.broker, queue.demand_when_full(limits));
         if (has_link || demand == Demand::Refuse)
-            && queue.is_full(limits, self.terms(broker).is_full)
+            && queue.is_full(limits, self.terms(broker))
             && self.queues.refusing.entry(broker).or_insert_with(|| (limits, Default::default())).1.insert(id)
         {
             self.filters_of(id).iter().for_each(|filter| self.count_filter((broker, filter, demand), true));
@@ -61,7 +61,7 @@ impl ShardState {
 
     pub(crate) fn admit_if_room(&mut self, id: QueueId) {
         if let Some((queue, limits)) = self.announced(id)
-            && !queue.is_full(limits, self.terms(queue.owner.broker).is_full)
+            && !queue.is_full(limits, self.terms(queue.owner.broker))
         {
             self.stop_refusing(id);
         }

@@ -5,6 +5,7 @@ use std::num::NonZeroU32;
 use rookery_base::ids::{BrokerId, QueueId, is_link_client_id, is_push_client_id};
 use serde::{Deserialize, Serialize};
 
+use super::identities::ShortOwner;
 use crate::notes::NoteId;
 use crate::{ClaimKey, Outcome, Queue, ShardState, WhenFull};
 
@@ -17,6 +18,15 @@ pub struct BrokerTerms {
     pub session_expiry: Option<u32>,
     /// Whether its queues in all shards together have reached their limit.
     pub is_full: bool,
+    /// The identity whose queues hold at least half of that limit, while all other queues together still have room.
+    pub filled_by: Option<ShortOwner>,
+}
+
+impl BrokerTerms {
+    /// Whether a queue of `identity` has room even if the broker is full.
+    pub(crate) fn has_room_for(self, identity: Option<ShortOwner>) -> bool {
+        self.filled_by.is_some() && self.filled_by != identity
+    }
 }
 
 /// The limits of one session's queue. `None`: that of its broker applies.
@@ -60,6 +70,8 @@ impl ShardState {
         }
         if old.is_full && !terms.is_full {
             self.forget_excess(broker);
+        }
+        if old.is_full && terms != old {
             for id in self.full_queues_of(broker) {
                 self.admit_if_room(id);
             }

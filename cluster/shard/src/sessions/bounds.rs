@@ -84,7 +84,7 @@ impl Tally {
         self.has_queues() || self.wills > 0
     }
 
-    pub(crate) fn has_queues(&self) -> bool {
+    pub fn has_queues(&self) -> bool {
         self.sessions > 0 || self.shared > 0
     }
 }

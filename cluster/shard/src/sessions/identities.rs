@@ -34,6 +34,7 @@ impl ShardState {
         let Some(session) = self.sessions.get_mut(key).filter(|session| session.owner != owner) else { return };
         let bytes = session.filter_bytes() + self.restrictions.bytes_of(session.id);
         let held = self.identities.entry(key.broker).or_default();
+        self.queues.set_owner(session.id, owner);
         if let Some(former) = std::mem::replace(&mut session.owner, owner) {
             held.sessions.resize(former, 1, 0);
             held.filter_bytes.resize(former, bytes, 0);
@@ -70,6 +71,7 @@ impl ShardState {
         for (key, session) in &self.sessions {
             if let Some(owner) = session.owner {
                 self.identities.entry(key.broker).or_default().add(owner, session.filter_bytes());
+                self.queues.set_owner(session.id, Some(owner));
             }
         }
         for broker in Vec::from_iter(self.identities.keys().copied()) {

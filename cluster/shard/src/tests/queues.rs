@@ -4,6 +4,7 @@ mod ceilings;
 mod costs;
 mod endings;
 mod filters;
+mod identities;
 mod migration;
 mod notes;
 mod partitions;
@@ -135,10 +136,14 @@ impl Shard {
             heard: Epoch(u64::MAX),
             will: None,
         };
+        self.claim(on, key, nonce, claim)
+    }
+
+    fn claim(&mut self, on: Incarnation, key: ClaimKey, nonce: Nonce, claim: Proposal) -> Client {
         let (Outcome::GrantedSession { epoch, session } | Outcome::GrantedResumed { epoch, session, .. }) =
             self.propose(on, claim)
         else {
-            panic!("{client} is served")
+            panic!("{key:?} is served")
         };
         Client { key, on, nonce, epoch, session: session.id }
     }

@@ -73,6 +73,7 @@ impl ShardState {
     ) {
         let mut queue = queue.into_owned();
         queue.owner = key.clone();
+        queue.identity = self.sessions.get(key).filter(|it| id == it.id.into()).and_then(|it| it.owner).map(Into::into);
         if let Some(extras) = extras {
             queue.change_extras(|own| *own = extras.into_owned());
         }

@@ -38,6 +38,9 @@ pub enum FeedEvent {
 pub struct Refusals {
     /// All publishes for queues of these brokers, which have reached their total limit.
     pub brokers: BTreeSet<BrokerId>,
+    /// Those of `brokers` that one identity has filled. Their publishes are taken unless they match one of its queues, which the
+    /// shards announce. Messages for named clients are still refused, because they match no filters.
+    pub filled_by_one: BTreeSet<BrokerId>,
     /// Those for these shards. One of their replicas has reached the reserve of its disk.
     pub full_shards: BTreeSet<GroupId>,
     /// Those of `large_brokers` for these shards. One of their replicas is near the reserve of its disk.
@@ -47,6 +50,11 @@ pub struct Refusals {
 }
 
 impl Refusals {
+    /// Whether the broker has no room for a publish in any queue.
+    pub fn is_full_for_all(&self, broker: BrokerId) -> bool {
+        self.brokers.contains(&broker) && !self.filled_by_one.contains(&broker)
+    }
+
     /// Whether any disk lacks room for any broker's messages.
     pub fn any_disk(&self) -> bool {
         !self.full_shards.is_empty() || !self.large_brokers.is_empty()

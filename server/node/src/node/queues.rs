@@ -39,21 +39,18 @@ impl FeedsHost for QueueHost {
         let limits = broker.settings.limits.on_disk(self.disk_bytes.load(Ordering::Relaxed));
         let size = |QueueRoom { messages, bytes }| QueueSize { messages, bytes };
         let most = size(limits.persistent_queue());
-        BrokerQueueLimits {
-            each: QueueLimits { most, age: limits.queue_age_s, when_full: limits.queue_full },
-            session_expiry: Some(limits.session_expiry_max_s),
-            total: size(limits.all_queues()),
-            last_pause: view.last_pause(broker.id),
-        }
-    }
-
-    fn ceiling(&self, broker: BrokerId) -> Option<QueueSize> {
-        let view = self.metadata.view();
-        match ["queued_messages", "queued_bytes"].map(|name| view.broker_ceiling(broker, name)) {
+        let ceiling = match ["queued_messages", "queued_bytes"].map(|name| view.broker_ceiling(broker.id, name)) {
             [None, None] => None,
             [messages, bytes] => {
                 Some(QueueSize { messages: messages.unwrap_or(u64::MAX), bytes: bytes.unwrap_or(u64::MAX) })
             }
+        };
+        BrokerQueueLimits {
+            each: QueueLimits { most, age: limits.queue_age_s, when_full: limits.queue_full },
+            session_expiry: Some(limits.session_expiry_max_s),
+            total: size(limits.all_queues()),
+            ceiling,
+            last_pause: view.last_pause(broker.id),
         }
     }
 

@@ -1,0 +1,74 @@
+//! Brokers whose queues one identity has filled.
+
+use super::*;
+use crate::worker_api::{ANONYMOUS, Owner, Ownership};
+
+fn filled() -> BrokerTerms {
+    BrokerTerms { is_full: true, filled_by: Some(ANONYMOUS.into()), ..BrokerTerms::default() }
+}
+
+impl Shard {
+    /// A client of `owner` takes or creates the session, subscribes to `t`, and leaves.
+    fn offline(&mut self, client: &str, owner: Option<Owner>) -> Client {
+        let (key, nonce) = (ClaimKey { broker: BROKER, client: client.into() }, Nonce(self.index));
+        let claim = Proposal::OwnedClaim {
+            key: key.clone(),
+            nonce,
+            clean_start: false,
+            session_expiry: 60,
+            heard: Epoch(u64::MAX),
+            will: None,
+            connection: None,
+            ownership: Ownership { owner, is_chosen: true, is_shared: true },
+        };
+        let client = self.claim(A, key, nonce, claim);
+        self.subscribe(&client, "t", Some(1));
+        self.release(&client, KEEP);
+        client
+    }
+
+    fn publish_in_full_broker(&mut self, terms: BrokerTerms, when_full: WhenFull) {
+        self.apply(&Command::Terms(BROKER, terms).encode());
+        let mut command = append(self.append(&append(0, &[])), &[publish("t", "m")]);
+        (command.runs[0].fill, command.runs[0].limits.when_full) = (BrokerFill::Overfull, when_full);
+        self.append(&command);
+        self.state().assert_invariants();
+    }
+}
+
+#[test]
+fn only_the_identity_that_has_filled_the_broker_loses_messages() {
+    let mut shard = Shard::at(Level::LATEST, 1);
+    let owners = [("guest", Some(ANONYMOUS)), ("user", Owner::new(7)), ("device", None)];
+    let clients = owners.map(|(client, owner)| shard.offline(client, owner));
+    for terms in [filled(), BrokerTerms { filled_by: None, ..filled() }] {
+        shard.publish_in_full_broker(terms, WhenFull::DropNewest);
+        assert_eq!(clients.each_ref().map(|client| shard.messages(client).len()), [0, 1, 1]);
+    }
+}
+
+#[test]
+fn the_queues_of_that_identity_refuse_publishes_until_the_broker_has_room() {
+    let mut shard = Shard::at(Level::LATEST, 1);
+    let [guest, _] = [("guest", Some(ANONYMOUS)), ("device", None)].map(|(client, owner)| shard.offline(client, owner));
+    shard.publish_in_full_broker(filled(), WhenFull::Refuse);
+    assert_eq!(shard.state().full_queues_of(BROKER), [guest.session.into()]);
+    shard.apply(&Command::Terms(BROKER, BrokerTerms { is_full: false, ..filled() }).encode());
+    assert_eq!(shard.state().full_queues_of(BROKER), []);
+}
+
+#[test]
+fn the_messages_of_a_session_count_for_its_current_owner() {
+    let mut shard = Shard::at(Level::LATEST, 1);
+    for (client, owner) in [("first", ANONYMOUS), ("second", ANONYMOUS), ("third", Owner::MAX)] {
+        shard.offline(client, Some(owner));
+    }
+    shard.publish(&[publish("t", "m")]);
+    let largest = |shard: &Shard| {
+        shard.state().assert_invariants();
+        Vec::from_iter(shard.state().largest_identities()[&BROKER].iter().map(|(owner, size)| (*owner, size.messages)))
+    };
+    assert_eq!(largest(&shard), [(ANONYMOUS.into(), 2)]);
+    shard.offline("first", Some(Owner::MAX));
+    assert_eq!(largest(&shard), [(Owner::MAX.into(), 2)]);
+}
