@@ -136,7 +136,7 @@ impl Targets {
         match gate.work() {
             Work::Publishes => self.delay.max(self.delay / 2 + 2 * self.round_trip),
             Work::Subscribes | Work::Connects => self.delay + 3 * self.round_trip,
-            // No client waits for these, and larger batches take less time from the clients that return.
+            // These have no timeout to meet. Larger batches clear a backlog sooner, and returning clients wait for that.
             Work::Disconnects => 3 * (self.delay + self.round_trip),
         }
     }

@@ -39,7 +39,7 @@ pub(super) struct Patience {
     /// The longest time from turn to CONNACK. It decays with each CONNECT.
     slowest: Duration,
     /// The moving average of that time.
-    usual: Duration,
+    average: Duration,
     turns: u32,
     /// So many of the next turns go to the newest clients.
     turns_for_newest: u32,
@@ -64,7 +64,7 @@ impl Patience {
     /// A CONNECT was in flight for so long after its turn.
     pub fn note_delay(&mut self, delay: Duration) {
         self.slowest = delay.max(self.slowest * 31 / 32);
-        self.usual = (self.usual * 7 + delay) / 8;
+        self.average = (self.average * 7 + delay) / 8;
     }
 
     /// Returns whether clients still give up.
@@ -101,11 +101,11 @@ impl Patience {
     }
 
     /// Who gets a turn if [`Patience::order`] finds nobody. The room would stay unused, so a client at risk is worth a
-    /// try if a CONNECT of the usual length would be in time.
+    /// try if an average CONNECT would be in time.
     pub fn order_for_spare_room(&self, now: Moment) -> Option<Order> {
-        let too_long = self.timeout?.saturating_sub(self.usual);
-        let at_risk = Moment::default()..Moment(now.0.saturating_sub(too_long));
-        Some(Order::InTime { at_risk, pick: Pick::Newest })
+        let too_long = self.timeout?.saturating_sub(self.average);
+        let too_late = Moment::default()..Moment(now.0.saturating_sub(too_long));
+        Some(Order::InTime { at_risk: too_late, pick: Pick::Newest })
     }
 }
 

@@ -97,8 +97,8 @@ impl Share {
     fn take_next(&mut self, now: Moment, lost: Load) -> Option<Waiter> {
         let run_length = RUN_WINDOWS * self.window.size();
         let Some(patience) = &self.patience else { return self.queue.pop(&Order::OldestFirst, run_length) };
-        let in_time = self.queue.pop(&patience.order(now, lost != Load::Idle), run_length);
-        match in_time.or_else(|| self.queue.pop(&patience.order_for_spare_room(now)?, run_length)) {
+        let first_choice = self.queue.pop(&patience.order(now, lost != Load::Idle), run_length);
+        match first_choice.or_else(|| self.queue.pop(&patience.order_for_spare_room(now)?, run_length)) {
             // A skipped client may have a longer timeout than estimated. With nothing in flight, admit one anyway.
             None if self.window.in_flight() == 0 => self.queue.pop(&Order::newest_first(), 1),
             next => next,
