@@ -18,7 +18,7 @@ use super::gates::Waiting;
 use super::keys::FOR_TICK;
 use super::read::{Fault, Taken};
 use super::routes::Blocked;
-use super::view::RETAINED_FULL;
+use super::view::is_retained_full;
 use super::{Attempt, ConnKey, Core, DropReason};
 use crate::mqtt::codec::{
     Forwardable, MAX_PACKET, PacketId, PublishRef, QoS, ReasonCode, Sender, Version, decode_publish, split,
@@ -41,7 +41,7 @@ pub(super) fn can_refuse(client: &Client, why: Ending) -> bool {
 /// The refusal for a client's acknowledgement. A link waits and tries again after 0x97, but a full store of retained
 /// messages may stay full for ever.
 pub(super) fn refusal_for(client: &Client, why: Ending) -> Ending {
-    if client.session().is_link() && why == RETAINED_FULL {
+    if client.session().is_link() && is_retained_full(why) {
         Ending::with(ReasonCode::TOPIC_NAME_INVALID, why.what)
     } else {
         why

@@ -296,21 +296,34 @@ pub struct Certificate {
 pub(super) const DISK_FULL: Ending =
     Ending::with(ReasonCode::QUOTA_EXCEEDED, "a disk that must store this message is nearly full");
 
-pub(super) const RETAINED_FULL: Ending =
+const RETAINED_FULL: Ending =
     Ending::with(ReasonCode::QUOTA_EXCEEDED, "the broker has reached its limit of retained messages");
+const NO_RETAINED_MEMORY: Ending = Ending::with(
+    ReasonCode::QUOTA_EXCEEDED,
+    "the namespace's retained messages have used up their share of this node's limits.retained_mib",
+);
+const NO_RETAINED_DISK: Ending = Ending::with(
+    ReasonCode::QUOTA_EXCEEDED,
+    "the namespace's retained messages have used up their share of this node's disk",
+);
+
+/// Whether this refusal lasts until retained messages are deleted, or a limit is raised.
+pub(super) fn is_retained_full(why: Ending) -> bool {
+    [RETAINED_FULL, NO_RETAINED_MEMORY, NO_RETAINED_DISK].contains(&why)
+}
 
 /// Why a retained message is not kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unkept {
-    /// The broker has reached a limit of retained messages.
-    LimitReached,
+    /// A limit of retained messages is reached.
+    LimitReached(RetainedFull),
     /// A disk has no room for the broker's messages.
     DiskFull,
 }
 
 impl From<RetainedFull> for Unkept {
-    fn from(_: RetainedFull) -> Self {
-        Self::LimitReached
+    fn from(limit: RetainedFull) -> Self {
+        Self::LimitReached(limit)
     }
 }
 
@@ -318,7 +331,9 @@ impl Unkept {
     /// The counter for the message, and the answer to the publisher.
     pub(super) fn outcome(self) -> (DropReason, Ending) {
         match self {
-            Self::LimitReached => (DropReason::RetainedFull, RETAINED_FULL),
+            Self::LimitReached(RetainedFull::Limit) => (DropReason::RetainedFull, RETAINED_FULL),
+            Self::LimitReached(RetainedFull::Memory) => (DropReason::RetainedFull, NO_RETAINED_MEMORY),
+            Self::LimitReached(RetainedFull::Disk) => (DropReason::RetainedFull, NO_RETAINED_DISK),
             Self::DiskFull => (DropReason::DiskFull, DISK_FULL),
         }
     }

@@ -12,7 +12,7 @@ use rookery_broker::mqtt::codec::{
 };
 use rookery_broker::testing::{BROKER, Rig};
 use rookery_shard::worker_api::Replicas;
-use rookery_storage::retained::{Record, Source, Stamp, Table, Time};
+use rookery_storage::retained::{Record, RetainedFull, Source, Stamp, Table, Time};
 
 use super::ensure;
 
@@ -47,7 +47,7 @@ impl Retaining for Keeper {
     }
 
     fn admit(&self, _: BrokerId, _: &str, _: Option<&[u8]>) -> Result<(Time, UnixMillis), Unkept> {
-        Err(Unkept::LimitReached)
+        Err(RetainedFull::Limit.into())
     }
 
     fn record(&self, _: BrokerId, _: &str) -> std::task::Poll<Option<Record>> {

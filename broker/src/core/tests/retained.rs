@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use rookery_base::clock::Moment;
 use rookery_shard::worker_api::Replicas;
-use rookery_storage::retained::{Record, Source, Stamp, Table, Time};
+use rookery_storage::retained::{Record, RetainedFull, Source, Stamp, Table, Time};
 
 use super::*;
 use crate::mqtt::codec::RetainHandling;
@@ -159,7 +159,7 @@ fn a_peer_that_is_gone_is_not_waited_for_but_does_not_count() {
 #[test]
 fn what_cannot_be_kept_is_refused_before_anything_is_done() {
     for (keeper, reason) in [
-        (Keeper { unkept: Some(Unkept::LimitReached), ..three() }, ReasonCode::QUOTA_EXCEEDED),
+        (Keeper { unkept: Some(RetainedFull::Limit.into()), ..three() }, ReasonCode::QUOTA_EXCEEDED),
         (Keeper { needed: 3, ..three() }, ReasonCode::IMPLEMENTATION_SPECIFIC),
     ] {
         let mut w = world(keeper);
@@ -180,7 +180,7 @@ fn what_cannot_be_kept_is_refused_before_anything_is_done() {
 
 #[test]
 fn qos_0_beyond_the_bound_is_delivered_and_counted() {
-    let mut w = world(Keeper { unkept: Some(Unkept::LimitReached), ..three() });
+    let mut w = world(Keeper { unkept: Some(RetainedFull::Limit.into()), ..three() });
     let s = w.subscribed("s", "t", QoS::AtLeastOnce);
     let (p, _) = w.connect(Version::V5, "p");
     w.flush();

@@ -161,10 +161,16 @@ impl Bounds {
     }
 }
 
-/// The broker has reached its limit, or its namespace has its share of the node's. Nothing was changed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the limit of retained messages is reached")]
-pub struct RetainedFull;
+/// Why a message has no room. Nothing was changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RetainedFull {
+    /// The broker has reached its limit.
+    Limit,
+    /// Its namespace has its share of the node's memory for retained messages.
+    Memory,
+    /// The same for the disk.
+    Disk,
+}
 
 impl Default for Topics {
     fn default() -> Self {
@@ -248,22 +254,29 @@ impl Table {
     pub fn room(&self, broker: BrokerId, name: &str, bytes: usize, bounds: Bounds) -> Result<(), RetainedFull> {
         let (held, new) = (self.totals_of(broker), Totals::of(name, Some(bytes)));
         let replaces = |old: Totals| {
-            (new.bytes <= old.bytes || held.bytes - old.bytes + new.bytes <= bounds.bytes)
+            let is_within_limits = (new.bytes <= old.bytes || held.bytes - old.bytes + new.bytes <= bounds.bytes)
                 && (old.messages > 0 || held.messages < bounds.messages)
-                && (old.records > 0 || held.records < bounds.records)
-                && self.has_share(broker, old, new, if bounds.leaves_reserve { held } else { Totals::default() })
+                && (old.records > 0 || held.records < bounds.records);
+            if !is_within_limits {
+                return Err(RetainedFull::Limit);
+            }
+            self.check_share(broker, old, new, if bounds.leaves_reserve { held } else { Totals::default() })
         };
         // Far from the limits, the topic need not be looked up.
-        let fits = replaces(Totals::default()) || replaces(Totals::of_slot(name, self.slot(broker, name)));
-        if fits { Ok(()) } else { Err(RetainedFull) }
+        replaces(Totals::default()).or_else(|_| replaces(Totals::of_slot(name, self.slot(broker, name))))
     }
 
-    /// Whether `new` may replace `old`. If it is larger, it must also leave the [`reserve`] of `held` free.
-    fn has_share(&self, broker: BrokerId, old: Totals, new: Totals, held: Totals) -> bool {
+    /// Checks that `new` may replace `old`. If it is larger, it must also leave the [`reserve`] of `held` free.
+    fn check_share(&self, broker: BrokerId, old: Totals, new: Totals, held: Totals) -> Result<(), RetainedFull> {
         let fits =
             |shares: &Shares, more: usize, held: usize| more == 0 || shares.has_room(broker, more + reserve(held));
-        fits(&self.memory, new.memory - old.memory, held.memory)
-            && fits(&self.disk, new.disk.saturating_sub(old.disk), held.disk)
+        if !fits(&self.memory, new.memory - old.memory, held.memory) {
+            Err(RetainedFull::Memory)
+        } else if !fits(&self.disk, new.disk.saturating_sub(old.disk), held.disk) {
+            Err(RetainedFull::Disk)
+        } else {
+            Ok(())
+        }
     }
 
     /// The broker's messages count for this namespace's share of the node.
@@ -279,7 +292,7 @@ impl Table {
     /// Whether to store a tombstone for the topic. Unknown topics get none if the broker has no room for it.
     pub fn remembers(&self, broker: BrokerId, name: &str, bounds: Bounds) -> bool {
         self.totals_of(broker).records < bounds.records
-            && self.has_share(broker, Totals::default(), Totals::of(name, None), Totals::default())
+            && self.check_share(broker, Totals::default(), Totals::of(name, None), Totals::default()).is_ok()
             || self.slot(broker, name).is_some()
     }
 

@@ -6,6 +6,7 @@ use rookery_base::clock::{Moment, UnixMillis};
 use rookery_base::ids::{BrokerId, NodeId};
 use rookery_base::limits::{TOMBSTONE_LEAST, TOMBSTONE_MOST};
 
+use super::table::Space;
 use super::*;
 
 const B: BrokerId = BrokerId(7);
@@ -194,24 +195,30 @@ fn what_was_copied_is_forgotten_and_what_was_published_stays() {
 }
 
 #[test]
+fn a_refusal_names_the_part_of_the_node_that_is_used_up() {
+    let room = |memory, disk| Table::within(Space { memory, disk, cache: 0 }).room(B, "a", 5000, Bounds::default());
+    assert_eq!([room(1, 1 << 20), room(1 << 20, 1000)], [Err(RetainedFull::Memory), Err(RetainedFull::Disk)]);
+}
+
+#[test]
 fn a_broker_has_so_much_room() {
     let mut table = Table::default();
     let bounds = Bounds { messages: 2, bytes: 20, records: 4, ..Bounds::default() };
-    assert_eq!(table.room(B, "a", 20, bounds), Err(RetainedFull), "the limit holds for the first message, too");
+    assert_eq!(table.room(B, "a", 20, bounds), Err(RetainedFull::Limit), "the limit holds for the first message, too");
     assert_eq!(table.room(B, "a", 19, bounds), Ok(()));
     table.merge(at(0), B, "a", put(stamp(0, 1), "0123456789"), Source::Published);
-    assert_eq!(table.room(B, "b", 9, bounds), Err(RetainedFull));
+    assert_eq!(table.room(B, "b", 9, bounds), Err(RetainedFull::Limit));
     assert_eq!(table.room(B, "b", 8, bounds), Ok(()));
     assert_eq!(table.room(B, "a", 19, bounds), Ok(()), "it replaces the old message");
     table.merge(at(0), B, "b", put(stamp(0, 1), ""), Source::Published);
-    assert_eq!(table.room(B, "c", 0, bounds), Err(RetainedFull));
+    assert_eq!(table.room(B, "c", 0, bounds), Err(RetainedFull::Limit));
     assert_eq!(table.room(B, "b", 1, bounds), Ok(()));
     for (n, topic) in ["a", "b", "c", "d"].iter().enumerate() {
         assert!(table.remembers(B, topic, bounds));
         table.merge(at(0), B, topic, tombstone(stamp(1 + n as u64, 1)), Source::Published);
     }
     assert!(!table.remembers(B, "e", bounds));
-    assert_eq!(table.room(B, "e", 0, bounds), Err(RetainedFull), "tombstones count against the limit, too");
+    assert_eq!(table.room(B, "e", 0, bounds), Err(RetainedFull::Limit), "tombstones count against the limit, too");
     assert_eq!(table.room(B, "a", 0, bounds), Ok(()));
     assert!(table.remove(B).is_some());
     assert_eq!(table.totals(), Totals::default());

@@ -41,7 +41,7 @@ kinds! {
     RIGHTS "rights" "Give the client a valid credential that allows the topic: `rookery broker issue --publish FILTER --subscribe FILTER`. Or see `user update`, and `broker access`, `anonymous` or `certificates`.";
     TOPIC "topic" "Correct the topic, or change the broker's limit with `rookery broker update --set`.";
     TOO_LARGE "too_large" "Send less, or use `rookery broker update --set packet_bytes=BYTES`. The limits for a CONNECT and a will are fixed.";
-    LIMIT "limit" "Change the broker's limit with `rookery broker update --set`. For memory, raise the node's limits.client_mib or limits.session_mib. For a disk, add space or delete messages.";
+    LIMIT "limit" "Change the broker's limit with `rookery broker update --set`. For memory, raise the node's limits.client_mib, limits.session_mib or limits.retained_mib. For a disk, add space or delete messages.";
     TAKEOVERS "takeovers" "Two clients probably use one client ID. Give each its own.";
     UNAVAILABLE "unavailable" "The client can try again. If this lasts, see the node's log and `rookery cluster status`.";
 }

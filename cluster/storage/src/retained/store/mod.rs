@@ -260,8 +260,7 @@ impl Store {
         let table = self.shared.table.read();
         let room = |bounds| table.room(broker, topic, message.len(), bounds);
         // Far from the limits, the publisher does not matter.
-        room(Bounds { leaves_reserve: true, ..bounds })
-            .or_else(|RetainedFull| room(table.bounds_for(broker, message, bounds)))?;
+        room(Bounds { leaves_reserve: true, ..bounds }).or_else(|_| room(table.bounds_for(broker, message, bounds)))?;
         if bounds.messages_ceiling.min(bounds.bytes_ceiling) < usize::MAX {
             unstored.lock().add(&table, broker, topic, message.len(), bounds)?;
         }

@@ -290,11 +290,11 @@ fn a_broker_has_its_own_bounds_but_no_more_than_any() {
     take(&store, write("a", 1, Some("one")));
     assert_eq!(store.room(B, "b", &[0; 1], &Default::default()), Ok(()));
     store.bound(B, Bounds::of(1, 0));
-    assert_eq!(store.room(B, "b", &[0; 1], &Default::default()), Err(RetainedFull));
+    assert_eq!(store.room(B, "b", &[0; 1], &Default::default()), Err(RetainedFull::Limit));
     assert_eq!(store.room(BrokerId(8), "b", &[0; 1], &Default::default()), Ok(()), "another broker has its own limit");
     assert_eq!(store.room(B, "a", &[0; 100], &Default::default()), Ok(()), "it replaces the old message");
     store.bound(B, Bounds::of(0, 5));
-    assert_eq!(store.room(B, "b", &[0; 1], &Default::default()), Err(RetainedFull));
+    assert_eq!(store.room(B, "b", &[0; 1], &Default::default()), Err(RetainedFull::Limit));
     for (messages, bytes) in [(0, 0), (u32::MAX, u64::MAX)] {
         assert_eq!(Bounds::of(messages, bytes), Bounds::default());
     }

@@ -49,6 +49,6 @@ impl Table {
             old.replace(none, Totals::of_slot(name, self.slot(broker, name)));
             new.replace(none, Totals::of(name, Some(record.bytes())));
         }
-        self.has_share(broker, old, new, none)
+        self.check_share(broker, old, new, none).is_ok()
     }
 }

@@ -42,7 +42,7 @@ impl Unstored {
         if held.bytes + growth.bytes + more > bounds.bytes_ceiling
             || is_new && held.messages + growth.messages >= bounds.messages_ceiling
         {
-            return Err(RetainedFull);
+            return Err(RetainedFull::Limit);
         }
         growth.messages += usize::from(is_new);
         growth.bytes += more;
