@@ -93,6 +93,23 @@ async fn libraries_return_after_a_drain_a_lost_majority_and_a_restart() {
 
 #[tokio::test]
 #[ignore = "cluster: starts real nodes"]
+async fn refusals_name_the_lost_majority_while_it_lasts() {
+    let cluster = three().await;
+    let (id, token) = &credentials(&cluster)[0];
+    let options = cluster.info().options(1, Scheme::Mqtt, id, token);
+    cluster.pause(2);
+    cluster.pause(3);
+    let is_explained = async || {
+        Client::connect(&options).await.is_err()
+            && cluster.cli(1, &["client", "refusals"]).await.is_ok_and(|said| said.contains("not reach a majority"))
+    };
+    until("the refusal is explained", is_explained).await.unwrap();
+    cluster.resume(2);
+    cluster.resume(3);
+}
+
+#[tokio::test]
+#[ignore = "cluster: starts real nodes"]
 async fn the_operator_chooses_between_a_close_and_a_reason_code() {
     let cluster = three().await;
     let (id, token) = &credentials(&cluster)[0];

@@ -66,7 +66,12 @@ impl Owners {
 pub async fn refusals(call: Call, r: admin::ListRefusalsRequest) -> ApiResult<admin::ListRefusalsReply> {
     let owners = Owners::parse(&r.namespace, &r.broker)?;
     let most = page_length(r.limit)?;
-    let caller = call.read(Access::VIEWER).await?;
+    let local = call.read(Access::VIEWER.local()).await?;
+    let caller = match local.again(Access::VIEWER).await {
+        // As for the status, an operator needs the answer most while there is no majority.
+        Err(error) if error.kind == ApiErrorKind::NoMajority && local.scope == Scope::All => local,
+        current => current?,
+    };
     let wanted = RefusalsWanted { brokers: owners.brokers(&caller)?, client: cut(&r.client_id), most };
     let (answers, absent) = caller.ask_each(Refusals(wanted)).await;
     let mut found =
