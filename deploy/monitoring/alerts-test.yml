@@ -123,7 +123,7 @@ tests:
           - exp_labels: {severity: warning, job: rookery}
             exp_annotations:
               summary: A broker of rookery has as many retained messages as it may
-              description: New ones are delivered, but not kept. Raise its limit, or delete some.
+              description: New ones are delivered, but not kept. `rookery client refusals` names the limit. Raise it, or delete some.
 
   - name: a backlog grows old without an error, while another ingest only seals once an hour
     interval: 1m
@@ -196,14 +196,22 @@ tests:
     interval: 30s
     input_series:
       - {series: 'rookery_overloaded{instance="a", bottleneck="cpu", broker="b1"}', values: 1x4 stale}
-      - {series: 'rookery_overloaded{instance="a", bottleneck="disk", broker="b2"}', values: 1x40}
+      - {series: 'rookery_overloaded{instance="a", bottleneck="disk", namespace="fleet", broker="b2"}', values: 1x40}
+      - {series: 'rookery_overloaded{instance="c", bottleneck="disk_space", namespace="fleet", broker="b3"}', values: 1x40}
     alert_rule_test:
+      - alertname: RookeryDiskNearlyFull
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: c, bottleneck: disk_space, namespace: fleet, broker: b3}
+            exp_annotations:
+              summary: The disk of c is nearly full
+              description: Queued and retained messages are refused. `rookery cluster status` names the broker that stores the most.
       - alertname: RookeryOverloaded
         eval_time: 6m
         exp_alerts:
-          - exp_labels: {severity: warning, instance: a, bottleneck: disk, broker: b2}
+          - exp_labels: {severity: warning, instance: a, bottleneck: disk, namespace: fleet, broker: b2}
             exp_annotations:
-              summary: "Broker b2 overloads a. Bottleneck: disk"
+              summary: "Broker b2 in fleet overloads a. Bottleneck: disk"
               description: Its clients are slowed down. `rookery cluster status` names the broker and the saturated nodes.
 
   - name: a move has an obstacle, and then stays in its second pause

@@ -86,12 +86,19 @@ groups:
           description: The other nodes go on without this one while they are a majority.
 
       - alert: RookeryOverloaded
-        expr: max_over_time(rookery_overloaded[1m]) == 1
+        expr: max_over_time(rookery_overloaded{bottleneck!="disk_space"}[1m]) == 1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Broker {{ $labels.broker }} overloads {{ $labels.instance }}. Bottleneck: {{ $labels.bottleneck }}"
+          summary: "Broker {{ $labels.broker }} in {{ $labels.namespace }} overloads {{ $labels.instance }}. Bottleneck: {{ $labels.bottleneck }}"
           description: Its clients are slowed down. `rookery cluster status` names the broker and the saturated nodes.
+
+      - alert: RookeryDiskNearlyFull
+        expr: rookery_overloaded{bottleneck="disk_space"} == 1
+        labels: {severity: warning}
+        annotations:
+          summary: The disk of {{ $labels.instance }} is nearly full
+          description: Queued and retained messages are refused. `rookery cluster status` names the broker that stores the most.
 
       - alert: RookeryDiskErrors
         expr: increase(rookery_retained_total{what="disk_errors"}[10m]) > 0
@@ -161,7 +168,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A broker of {{ $labels.job }} has as many retained messages as it may
-          description: New ones are delivered, but not kept. Raise its limit, or delete some.
+          description: New ones are delivered, but not kept. `rookery client refusals` names the limit. Raise it, or delete some.
 
       - alert: RookeryCertificateExpiring
         expr: min by (job, kind, name) (rookery_certificate_expiry_timestamp_seconds and rookery_certificate_expiring == 1) - time() > 0

@@ -18,6 +18,8 @@ pub struct Load {
     pub overload: Option<Overload>,
     /// The memory budgets that are exhausted.
     pub shortages: Vec<Shortage>,
+    /// Set while its disk has too little free space.
+    pub disk_shortage: Option<DiskShortage>,
 }
 
 /// The broker that loads a node most.
@@ -37,6 +39,15 @@ pub struct Shortage {
     /// Its setting is `limits.{part}_mib`.
     pub part: String,
     /// The broker that holds the most, if any holds much.
+    pub broker: Option<BrokerId>,
+}
+
+/// A disk that is near its reserve.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct DiskShortage {
+    /// Whether only the reserve is left, so that all brokers are refused.
+    pub is_full: bool,
+    /// The broker that stores the most, if any stores anything.
     pub broker: Option<BrokerId>,
 }
 
@@ -66,21 +77,31 @@ fn from_bytes(broker: &[u8]) -> Option<BrokerId> {
 }
 
 impl From<proto::Load> for Load {
-    fn from(proto::Load { cpu_percent, disk_percent, overload, shortages }: proto::Load) -> Self {
+    fn from(proto::Load { cpu_percent, disk_percent, overload, shortages, disk_shortage }: proto::Load) -> Self {
         let overload = overload
             .and_then(|it| Some(Overload { broker: from_bytes(&it.broker)?, work: it.work, waiting: it.waiting }));
         let shortages = shortages.into_iter().map(|it| Shortage { broker: from_bytes(&it.broker), part: it.part });
-        Self { cpu_percent, disk_percent, overload, shortages: shortages.collect() }
+        let disk_shortage =
+            disk_shortage.map(|it| DiskShortage { is_full: it.is_full, broker: from_bytes(&it.broker) });
+        Self { cpu_percent, disk_percent, overload, shortages: shortages.collect(), disk_shortage }
     }
 }
 
 impl From<Load> for proto::Load {
-    fn from(Load { cpu_percent, disk_percent, overload, shortages }: Load) -> Self {
+    fn from(Load { cpu_percent, disk_percent, overload, shortages, disk_shortage }: Load) -> Self {
         let overload =
             overload.map(|it| proto::Overload { broker: to_bytes(it.broker), work: it.work, waiting: it.waiting });
         let shortage =
             |it: Shortage| proto::Shortage { part: it.part, broker: it.broker.map(to_bytes).unwrap_or_default() };
-        Self { cpu_percent, disk_percent, overload, shortages: shortages.into_iter().map(shortage).collect() }
+        let disk_shortage = disk_shortage
+            .map(|it| proto::DiskShortage { is_full: it.is_full, broker: it.broker.map(to_bytes).unwrap_or_default() });
+        Self {
+            cpu_percent,
+            disk_percent,
+            overload,
+            shortages: shortages.into_iter().map(shortage).collect(),
+            disk_shortage,
+        }
     }
 }
 
@@ -95,6 +116,7 @@ mod tests {
             disk_percent: 99,
             overload: Some(Overload { broker: BrokerId(7), work: "publishes".into(), waiting: 60 }),
             shortages: [Some(BrokerId(8)), None].map(|broker| Shortage { part: "buffer".into(), broker }).into(),
+            disk_shortage: Some(DiskShortage { is_full: true, broker: Some(BrokerId(9)) }),
         };
         assert_eq!(Load::from(proto::Load::from(load.clone())), load);
     }

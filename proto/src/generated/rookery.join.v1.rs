@@ -60,6 +60,19 @@ pub struct Load {
     pub overload: ::core::option::Option<Overload>,
     #[prost(message, repeated, tag = "4")]
     pub shortages: ::prost::alloc::vec::Vec<Shortage>,
+    /// Set while messages are refused, because its disk has too little free space.
+    #[prost(message, optional, tag = "5")]
+    pub disk_shortage: ::core::option::Option<DiskShortage>,
+}
+/// A disk that is near its reserve.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DiskShortage {
+    /// Whether only the reserve is left, so that all brokers are refused.
+    #[prost(bool, tag = "1")]
+    pub is_full: bool,
+    /// The broker that stores the most. Empty if none stores anything.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub broker: ::prost::bytes::Bytes,
 }
 /// The broker that loads a node most.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

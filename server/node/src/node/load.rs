@@ -10,7 +10,8 @@ use rookery_base::thread_times::{self, ThreadTimes};
 use rookery_broker::WorkerStats;
 use rookery_broker::budgets::Fill;
 use rookery_broker::core::{Backlog, Work};
-use rookery_cluster::join::load::{Load, Overload, Shortage};
+use rookery_cluster::feeds::DiskFill;
+use rookery_cluster::join::load::{DiskShortage, Load, Overload, Shortage};
 use tokio::time::sleep;
 
 use super::Host;
@@ -43,6 +44,7 @@ pub async fn watch(
             disk_percent: percent(disk.busy_time().saturating_sub(disk_before)),
             overload: overload(backlog(&admin.cells)),
             shortages: shortages(&admin.cells),
+            disk_shortage: disk_shortage(&admin.cells),
         };
         is_saturated.store(load.bottleneck().is_some() || load.overload.is_some(), Ordering::Relaxed);
         admin.links.set_load(load);
@@ -66,4 +68,12 @@ fn shortages(cells: &Cells) -> Vec<Shortage> {
     let buffers = cells.all().filter_map(|cell| Some(cell.stats.lock().as_ref()?.accountant.fill()));
     let shortage = |fill: Fill| Shortage { part: fill.part.to_owned(), broker: fill.largest.map(|(broker, _)| broker) };
     buffers.chain(cells.cluster().budgets.fills()).filter(|fill| fill.is_exhausted).map(shortage).collect()
+}
+
+fn disk_shortage(cells: &Cells) -> Option<DiskShortage> {
+    let feeds = Vec::from_iter(cells.running().filter_map(|cell| cell.feeds.get().cloned()));
+    let fill = feeds.iter().map(|feeds| feeds.disk_fill()).max().filter(|fill| *fill != DiskFill::Room)?;
+    let stored = feeds.iter().flat_map(|feeds| feeds.stored_bytes()).filter(|(_, bytes)| *bytes > 0);
+    let broker = stored.max_by_key(|(_, bytes)| *bytes).map(|(broker, _)| broker);
+    Some(DiskShortage { is_full: fill == DiskFill::Full, broker })
 }

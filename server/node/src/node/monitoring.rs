@@ -60,7 +60,7 @@ impl Health for NodeHealth {
         metrics::budgets(&cells.cluster().budgets, page);
         metrics::usage::metrics(&super::usage::here(cells, |_| true).by_broker(), &view, page);
         metrics::moves::metrics(&view, page);
-        metrics::load(&self.admin.links.load(), &super::load::backlog(cells), page);
+        metrics::load(&self.admin.links.load(), &super::load::backlog(cells), &view, page);
         self.ports.get().into_iter().for_each(|ports| ports.metrics(page));
         self.admin.certificates.metrics(page);
         let refusals = cells.cluster().admission.refusals.counts().into_iter();

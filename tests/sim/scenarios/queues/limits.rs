@@ -5,6 +5,7 @@ use std::path::Path;
 use rookery_base::disk::Disk;
 
 use super::*;
+use crate::operator::{BROKER, NAMESPACE};
 
 fn limited(limits: &'static [(&str, &str)], play: impl FnOnce(Scene)) {
     scene::scene_with(limits, |_| {}, play);
@@ -109,7 +110,14 @@ fn publishes_for_queues_are_refused_while_a_replicas_disk_is_at_its_reserve() {
         let refused = s.one_by_one(publisher, 1);
         assert_eq!(s.answer(refused[0]), Some(ReasonCode::QUOTA_EXCEEDED));
         s.must_accept(&[s.publish(publisher, "u", AtLeastOnce)]);
+        let names_both = |warning: &String| warning.contains("is nearly full") && warning.ends_with("stores the most");
+        s.must("the status names the disk and the broker", 10_000, || {
+            s.cluster_status(A).warnings.iter().any(names_both)
+        });
+        let labels = format!("bottleneck=\"disk_space\",namespace=\"{NAMESPACE}\",broker=\"{BROKER}\"");
+        assert_eq!(s.metric(B, &format!("rookery_overloaded{{{labels}")), 1);
         disk.set_capacity(None);
+        s.must("the warning ends", 10_000, || s.cluster_status(A).warnings.is_empty());
         s.run(3000);
         let after = s.one_by_one(publisher, 1);
         s.resumes_to("kay", C, &[before, after].concat());

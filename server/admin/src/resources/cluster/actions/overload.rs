@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use rookery_base::ids::{BrokerId, NodeId};
-use rookery_cluster::join::load::{Bottleneck, Shortage};
+use rookery_cluster::join::load::{Bottleneck, DiskShortage, Shortage};
 
 use crate::api::health::{Seen, listed};
 
 impl Seen<'_> {
-    /// One message for each broker whose clients wait for admission, and for each exhausted memory budget.
+    /// One message for each broker whose clients wait for admission, for each exhausted memory budget, and for disks
+    /// without room.
     pub(super) fn overloads(&self) -> Vec<String> {
         let mut waiting = BTreeMap::<(BrokerId, &str), u64>::new();
         for overload in self.reports.values().flatten().filter_map(|report| report.load.overload.as_ref()) {
@@ -19,7 +20,9 @@ impl Seen<'_> {
             format!("{broker} sends more {work} than the cluster can serve (clients waiting: {clients}); {bottleneck}")
         });
         let shortages = self.reported(|report| report.load.shortages.clone()).into_iter();
-        slowed.chain(shortages.map(|(shortage, nodes)| self.shortage(&shortage, &nodes))).collect()
+        let memory = shortages.map(|(shortage, nodes)| self.shortage(&shortage, &nodes));
+        let disks = self.reported(|report| report.load.disk_shortage).into_iter();
+        slowed.chain(memory).chain(disks.map(|(shortage, nodes)| self.disk_shortage(shortage, &nodes))).collect()
     }
 
     fn bottleneck(&self) -> String {
@@ -37,6 +40,13 @@ impl Seen<'_> {
     fn shortage(&self, Shortage { part, broker }: &Shortage, nodes: &[NodeId]) -> String {
         let holder = broker.map(|broker| format!(", and {} holds the most", self.broker(broker))).unwrap_or_default();
         format!("the bottleneck is the memory of {}: limits.{part}_mib is running out{holder}", self.nodes(nodes))
+    }
+
+    fn disk_shortage(&self, DiskShortage { is_full, broker }: DiskShortage, nodes: &[NodeId]) -> String {
+        let refused = if is_full { "all brokers" } else { "the brokers that store the most" };
+        let holder = broker.map(|broker| format!("; {} stores the most", self.broker(broker))).unwrap_or_default();
+        let nodes = self.nodes(nodes);
+        format!("the disk of {nodes} is nearly full, so queued and retained messages are refused for {refused}{holder}")
     }
 
     fn broker(&self, id: BrokerId) -> String {

@@ -2,7 +2,7 @@ use std::collections::BTreeMap;
 
 use rookery_base::clock::UnixMillis;
 use rookery_base::ids::{BrokerId, Incarnation, IncarnationNumber, LogIndex, RequestId};
-use rookery_cluster::join::load::{Load, Overload, Shortage};
+use rookery_cluster::join::load::{DiskShortage, Load, Overload, Shortage};
 use rookery_cluster::join::reach::{BrokenLink, Fault, Report};
 use rookery_metadata::{Command, CommandBody, NodeCard, apply};
 
@@ -156,6 +156,14 @@ fn an_overload_is_named_with_its_broker_and_its_bottleneck() {
         warnings([short(), Load::default(), short()]),
         [format!(
             "the bottleneck is the memory of nodes a and c: limits.buffer_mib is running out, and broker {broker} holds the most"
+        )]
+    );
+    let full = Load { disk_shortage: Some(DiskShortage { is_full: true, broker: Some(broker) }), ..<_>::default() };
+    assert_eq!(
+        warnings([Load::default(), full, Load::default()]),
+        [format!(
+            "the disk of node b is nearly full, so queued and retained messages are refused for all brokers; \
+             broker {broker} stores the most"
         )]
     );
 }
