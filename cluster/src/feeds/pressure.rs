@@ -106,7 +106,7 @@ impl Pressure {
         self.fills.get(&broker).copied().unwrap_or_default().fill
     }
 
-    /// The brokers whose queues have reached their total limit, or of which one identity has half.
+    /// The brokers whose queues are full, and those in which one identity has used half of the limit.
     pub(super) fn fills(&self) -> BTreeMap<BrokerId, Fullness> {
         self.fills.clone()
     }

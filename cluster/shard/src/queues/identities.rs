@@ -1,4 +1,4 @@
-//! What the queues of each identity's sessions hold, so that one identity cannot use up its broker's limit.
+//! Counts queued messages by identity, so that one identity cannot use up its broker's limit.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;

@@ -312,7 +312,7 @@ impl Queue {
         let (own, _) = self.limits(limits, BrokerFill::Room);
         let is_large = self.size.reaches(SERVED_RESERVE) && !terms.has_room_for(self.identity);
         let lacks_broker_room = terms.is_full && (is_large || self.excess().is_some_and(|it| it.is_exhausted));
-        // Workers take the publishes of such a broker, so each queue of that identity must refuse them itself.
+        // If one identity has filled the broker, workers still accept publishes. So all its queues count as full.
         let has_filled_broker = terms.is_full && terms.filled_by.is_some() && terms.filled_by == self.identity;
         match self.demand_when_full(limits) {
             Demand::Refuse => self.size.reaches(self.room(own)) || lacks_broker_room || has_filled_broker,

@@ -38,8 +38,9 @@ pub enum FeedEvent {
 pub struct Refusals {
     /// All publishes for queues of these brokers, which have reached their total limit.
     pub brokers: BTreeSet<BrokerId>,
-    /// Those of `brokers` that one identity has filled. Their publishes are taken unless they match one of its queues, which the
-    /// shards announce. Messages for named clients are still refused, because they match no filters.
+    /// Those of `brokers` that one identity has filled. A publish is refused only if it would go to a queue of that
+    /// identity. The shards announce the filters of these queues. Messages for named clients match no filters, so all
+    /// of them are refused.
     pub filled_by_one: BTreeSet<BrokerId>,
     /// Those for these shards. One of their replicas has reached the reserve of its disk.
     pub full_shards: BTreeSet<GroupId>,
