@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use rookery_base::ids::BrokerId;
 use rookery_broker::core::{Backlog, Work};
 use rookery_cluster::join::load::{Bottleneck, Load};
 use rookery_metadata::State;
 use rookery_telemetry::Page;
+
+use super::broker_labels;
 
 pub fn load(load: &Load, backlog: &Backlog, state: &State, page: &mut Page) {
     page.gauges(
@@ -29,18 +30,12 @@ pub fn load(load: &Load, backlog: &Backlog, state: &State, page: &mut Page) {
     let memory = load.shortages.iter().map(|it| ("memory", it.broker));
     let disk_space = load.disk_shortage.iter().map(|it| ("disk_space", it.broker));
     let labelled = waiting.chain(memory).chain(disk_space).map(|(bottleneck, broker)| {
-        let (namespace, broker) = broker.and_then(|broker| names(state, broker)).unwrap_or_default();
-        [("bottleneck", bottleneck.to_owned()), ("namespace", namespace), ("broker", broker)]
+        let [namespace, broker] = broker_labels(state, broker);
+        [("bottleneck", bottleneck.to_owned()), namespace, broker]
     });
     page.gauges(
         "rookery_overloaded",
         "Present while this node slows clients down or refuses them, with the bottleneck and the broker that loads it most.",
         BTreeSet::from_iter(labelled).into_iter().map(|labels| (labels, 1)),
     );
-}
-
-/// The names of a broker's namespace, and of the broker.
-fn names(state: &State, broker: BrokerId) -> Option<(String, String)> {
-    let broker = state.broker(broker)?;
-    Some((state.namespace(broker.namespace)?.name.to_string(), broker.name.to_string()))
 }

@@ -10,7 +10,7 @@ pub mod usage;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use rookery_base::ids::NodeId;
+use rookery_base::ids::{BrokerId, NodeId};
 use rookery_broker::core::{DropReason, Dropped};
 use rookery_broker::{Accountant, WorkerStats};
 use rookery_cluster::forward::Forward;
@@ -50,6 +50,14 @@ const DROP_REASONS: [DropReason; 24] = [
     DropReason::HookFailed,
     DropReason::HookBehind,
 ];
+
+/// The labels that name a broker. They are empty without one.
+fn broker_labels(state: &State, broker: Option<BrokerId>) -> [(&'static str, String); 2] {
+    let broker = broker.and_then(|id| state.broker(id));
+    let names = broker.and_then(|it| Some([state.namespace(it.namespace)?.name.to_string(), it.name.to_string()]));
+    let [namespace, broker] = names.unwrap_or_default();
+    [("namespace", namespace), ("broker", broker)]
+}
 
 /// Counters of the parts that serve clients.
 #[derive(Clone)]

@@ -5,6 +5,8 @@ use rookery_metadata::State;
 use rookery_shard::worker_api::SeenPartition;
 use rookery_telemetry::Page;
 
+use super::broker_labels;
+
 /// `feeds` is `None` until the cluster has switched to queues in shards.
 pub fn metrics(feeds: Option<&Feeds>, state: &State, page: &mut Page) {
     let queued = feeds.map(Feeds::queued).unwrap_or_default();
@@ -20,10 +22,11 @@ pub fn metrics(feeds: Option<&Feeds>, state: &State, page: &mut Page) {
         feeds.map_or(0, Feeds::shards_without_room),
     );
     let labelled = feeds.map(Feeds::partitions).unwrap_or_default().into_iter().filter_map(|seen| {
-        let (broker, queues) = (state.broker(seen.broker)?, state.queues_of(seen.broker)?);
+        let queues = state.queues_of(seen.broker)?;
+        let [namespace, broker] = broker_labels(state, Some(seen.broker));
         let labels = [
-            ("namespace", state.namespace(broker.namespace)?.name.to_string()),
-            ("broker", broker.name.to_string()),
+            namespace,
+            broker,
             ("queue", queues.iter().find(|queue| queue.id == seen.queue)?.name.clone()),
             ("partition", seen.number.to_string()),
         ];

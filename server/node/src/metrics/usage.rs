@@ -7,6 +7,8 @@ use rookery_base::ids::BrokerId;
 use rookery_metadata::{State, Usage};
 use rookery_telemetry::Page;
 
+use super::broker_labels;
+
 /// Most series of each metric. They are those with the largest values.
 const MAX_SERIES: usize = 1000;
 
@@ -31,12 +33,10 @@ const GAUGES: [Metric; 6] = [
 
 pub fn metrics(usage: &BTreeMap<BrokerId, Usage>, state: &State, page: &mut Page) {
     // Idle brokers are included, because Prometheus sees no increase in a counter that appears with its first value.
-    let all: Vec<_> = state.brokers().map(|it| (it, usage.get(&it.id).copied().unwrap_or_default())).collect();
+    let all: Vec<_> = state.brokers().map(|it| (it.id, usage.get(&it.id).copied().unwrap_or_default())).collect();
     let series = |value: fn(&Usage) -> u64| {
-        largest(all.iter().map(|(broker, usage)| (*broker, value(usage))).collect()).filter_map(|(broker, value)| {
-            let namespace = state.namespace(broker.namespace)?.name.to_string();
-            Some(([("namespace", namespace), ("broker", broker.name.to_string())], value))
-        })
+        let values = all.iter().map(|(broker, usage)| (*broker, value(usage))).collect();
+        largest(values).map(|(broker, value)| (broker_labels(state, Some(broker)), value))
     };
     for (name, help, value) in COUNTERS {
         page.counters(name, help, series(value));
