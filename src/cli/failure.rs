@@ -75,7 +75,7 @@ impl Failure {
 
     /// The same failure, if an earlier try may have made the change.
     pub(crate) fn into_unknown(self) -> Self {
-        let hint = "the change may have been made: check before you repeat the command".to_owned();
+        let hint = "if this command makes a change, it may have been made: check before you repeat it".to_owned();
         match self.kind {
             Kind::Unreachable | Kind::Unknown => Self { kind: Kind::Unknown, hint: Some(hint), ..self },
             Kind::Refused | Kind::Usage | Kind::Gone => self,
