@@ -43,7 +43,7 @@ pub use notes::{
 pub use numbered::{Numbered, Proposal};
 pub use outbox::{Outbox, QueueFull, Round, Sending, Ticket};
 pub use queues::append::{
-    Addressed, Append, AppendHead, AppendRun, Handshake, Item, Matching, Once, Publish, Receivers, is_will_key,
+    Addressed, Append, AppendHead, AppendRun, Handshake, Item, Matching, Once, Publish, Receivers, Total, is_will_key,
     will_key,
 };
 pub use queues::attempts::{Attempts, Failure};

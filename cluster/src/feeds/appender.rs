@@ -10,8 +10,8 @@ use parking_lot::Mutex;
 use rookery_base::clock::{Moment, UnixMillis};
 use rookery_base::consensus::BoxFuture;
 use rookery_base::ids::{GroupId, Incarnation, WorkerId};
+use rookery_shard::Outcome;
 use rookery_shard::worker_api::{FeedEvent, Run};
-use rookery_shard::{Outcome, ShardCeiling};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
@@ -175,16 +175,14 @@ impl Appender {
     /// Proposes what all workers have for the shard.
     fn propose(&self, (now, at): (Moment, UnixMillis), shard: GroupId, waiting: &Waiting) {
         let host = &self.config.host;
-        let terms = |broker| (host.limits(broker).each, self.pressure.lock().fill(broker));
-        let ceiling = |broker| {
-            let ceiling = host.limits(broker).ceiling?;
-            let elsewhere = self.pressure.lock().held_outside(broker, shard);
-            Some(ShardCeiling::new(ceiling, elsewhere, self.config.shards.len()))
-        };
         let next = || {
             let State { streams, ended, .. } = &mut *self.state.lock();
             let (worker, stream) = streams.get_mut(&shard)?.iter_mut().find(|(_, stream)| stream.is_due())?;
-            Some((*worker, stream.next((at, ended), terms, ceiling)?))
+            // A command says whether a broker is full, and who has filled it. Both must come from the same reports.
+            let pressure = self.pressure.lock();
+            let terms = |broker| (host.limits(broker).each, pressure.fill(broker));
+            let total = |broker| pressure.total(broker, host.limits(broker).ceiling, shard, self.config.shards.len());
+            Some((*worker, stream.next((at, ended), terms, total)?))
         };
         let mut has_proposed = false;
         while let Some((worker, (command, bytes))) = next() {

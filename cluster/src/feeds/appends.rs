@@ -12,7 +12,7 @@ use rookery_base::clock::UnixMillis;
 use rookery_base::ids::{BrokerId, Incarnation, IncarnationNumber, NodeId, WorkerId};
 use rookery_base::limits::FORWARD_BATCH_BYTES;
 use rookery_shard::worker_api::Run;
-use rookery_shard::{Append, AppendHead, BrokerFill, Outcome, QueueLimits, ShardCeiling};
+use rookery_shard::{Append, AppendHead, BrokerFill, Outcome, QueueLimits, Total};
 
 /// Commands of one round that may be unanswered. Further batches wait, and share a command.
 const IN_FLIGHT: usize = 48;
@@ -118,7 +118,7 @@ impl AppendStream {
         &mut self,
         (at, ended): (UnixMillis, &Ended),
         terms: impl Fn(BrokerId) -> (QueueLimits, BrokerFill),
-        ceiling: impl Fn(BrokerId) -> Option<ShardCeiling>,
+        total: impl Fn(BrokerId) -> Total,
     ) -> Option<(Proposed, Bytes)> {
         if !self.is_due() {
             return None;
@@ -136,8 +136,9 @@ impl AppendStream {
         let ((incarnation, worker), first) = (self.from, self.batches[from].numbers.start);
         let news = ended.last.iter().filter(|_| self.has_ended < ended.version);
         let news = news.map(|(node, number)| Incarnation { node: *node, number: *number }).collect();
-        let ceilings = runs.iter().filter_map(|run| Some((run.broker, ceiling(run.broker)?))).collect();
-        let command = Append::join(&AppendHead { incarnation, worker, first, at, ended: news, ceilings }, &runs, terms);
+        let totals = runs.iter().map(|run| (run.broker, total(run.broker)));
+        let totals = totals.filter(|(_, total)| *total != Total::default()).collect();
+        let command = Append::join(&AppendHead { incarnation, worker, first, at, ended: news, totals }, &runs, terms);
         let end = self.batches[self.proposed - 1].numbers.end;
         Some((Proposed { round: self.round, end, has_ended: ended.version }, command))
     }

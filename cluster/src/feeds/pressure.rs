@@ -7,7 +7,7 @@ use rookery_base::level::Level;
 use rookery_base::limits::{SMALL_BROKER_BYTES, disk_low_watermark, disk_reserve};
 use rookery_base::quota::counted_part;
 use rookery_shard::worker_api::Refusals;
-use rookery_shard::{BrokerFill, QueueLimits, QueueSize, ShortOwner, WhenFull};
+use rookery_shard::{BrokerFill, QueueLimits, QueueSize, ShardCeiling, ShortOwner, Total, WhenFull};
 use serde::{Deserialize, Serialize};
 
 use super::usage::BrokerUsage;
@@ -106,6 +106,15 @@ impl Pressure {
         self.fills.get(&broker).copied().unwrap_or_default().fill
     }
 
+    /// What a command for `shard`, one of so many `shards`, says about the broker besides its [fill](Self::fill).
+    pub(super) fn total(&self, broker: BrokerId, ceiling: Option<QueueSize>, shard: GroupId, shards: usize) -> Total {
+        let full = self.fills.get(&broker).filter(|it| it.fill != BrokerFill::Room);
+        Total {
+            ceiling: ceiling.map(|ceiling| ShardCeiling::new(ceiling, self.held_outside(broker, shard), shards)),
+            filled_by: full.and_then(|it| it.filled_by),
+        }
+    }
+
     /// The brokers whose queues are full, and those in which one identity has used half of the limit.
     pub(super) fn fills(&self) -> BTreeMap<BrokerId, Fullness> {
         self.fills.clone()
@@ -151,8 +160,7 @@ impl Pressure {
         self.has_changed |= set(&mut self.refusals.filled_by_one, broker, refuses && fullness.filled_by.is_some());
     }
 
-    /// An identity counts for only half of the limit against the others. So it is found before the broker is full, and the
-    /// shards know it by then.
+    /// An identity counts for only half of the limit against the others.
     fn filled_by(&self, broker: BrokerId, held: QueueSize, limits: BrokerQueueLimits) -> Option<ShortOwner> {
         let half = QueueSize { messages: counted_part(limits.total.messages), bytes: counted_part(limits.total.bytes) };
         if !held.reaches(half) || limits.ceiling.is_some_and(|ceiling| held.reaches(ceiling)) {
@@ -172,7 +180,7 @@ impl Pressure {
     }
 
     /// What a broker's queues hold in the other shards.
-    pub(super) fn held_outside(&self, broker: BrokerId, shard: GroupId) -> QueueSize {
+    fn held_outside(&self, broker: BrokerId, shard: GroupId) -> QueueSize {
         let others = self.usage.get(&broker).into_iter().flatten().filter(|(other, _)| **other != shard);
         others.fold(QueueSize::default(), |all, (_, one)| all + one.size)
     }

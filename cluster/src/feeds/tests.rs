@@ -47,7 +47,7 @@ fn publishes(command: &[u8]) -> (u64, String) {
 }
 
 fn next(stream: &mut AppendStream) -> (Proposed, Bytes) {
-    stream.next((UnixMillis(1), &Ended::default()), |_| (LIMITS, BrokerFill::Room), |_| None).unwrap()
+    stream.next((UnixMillis(1), &Ended::default()), |_| (LIMITS, BrokerFill::Room), |_| <_>::default()).unwrap()
 }
 
 fn appended(next: u64) -> Outcome {

@@ -43,6 +43,33 @@ async fn anonymous_queues_do_not_stop_the_messages_of_a_user() {
     assert_eq!(next_message(&mut device).await.0, "commands");
 }
 
+#[tokio::test]
+#[ignore = "cluster: starts real nodes"]
+async fn a_burst_for_anonymous_queues_drops_no_message_of_a_user() {
+    let cluster = three().await;
+    admin(&cluster, "user create ann --password pw").await;
+    broker(&cluster, "update", "--set queued_messages=2000 --set queue_messages=10000").await;
+    broker(&cluster, "anonymous", "--subscribe guests/# --publish guests/#").await;
+    let hoarders = Vec::from_iter((0..50).map(|n| format!("hoarder-{n}")));
+    for (who, filter) in hoarders.iter().map(|who| (who.as_str(), "guests/#")).chain([("device ann pw", "commands")]) {
+        let mut client = session(&cluster, who).await.expect("connects");
+        assert!(may_subscribe(&mut client, filter).await);
+        client.disconnect().await.expect("leaves");
+    }
+    let mut ann = log_in(&cluster, 1, "sender ann pw").await.expect("is a user");
+    let commands = Vec::from_iter((0..400).map(|n| n.to_string()));
+    for command in &commands {
+        ann.publish("guests/1", "x", QoS::AtLeastOnce, false).await.expect("is taken");
+        ann.publish("commands", command.clone(), QoS::AtLeastOnce, false).await.expect("is taken");
+    }
+    let mut device = session(&cluster, "device ann pw").await.expect("resumes");
+    // If the last commands were dropped, this one comes in their place.
+    ann.publish("commands", "end", QoS::AtLeastOnce, false).await.expect("is taken");
+    for command in commands {
+        assert_eq!(next_message(&mut device).await.1, command);
+    }
+}
+
 async fn session(cluster: &Cluster, who: &str) -> Result<Client, ClientError> {
     Client::connect(&keeping(options(cluster, 2, who))).await.map(|(client, _)| client)
 }

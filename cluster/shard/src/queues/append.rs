@@ -13,14 +13,15 @@ use rookery_base::topics::name_hash;
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::ceiling::ShardCeiling;
+use super::identities::ShortOwner;
 use super::queue_limits::{BrokerFill, QueueLimits};
 use crate::command::{decode, encode};
 use crate::worker_api::Run;
 
 /// The first byte. That of a [`Command`](crate::Command) is 1.
 const VERSION: u8 = 2;
-/// The first byte of a command that begins with [`AppendHead::ceilings`]. Ceilings exist only from level 14 on.
-const WITH_CEILINGS: u8 = 3;
+/// The first byte of a command that begins with [`AppendHead::totals`]. They exist only from level 14 on.
+const WITH_TOTALS: u8 = 3;
 
 /// The command. It can be large, so it borrows its topics and contents from the encoded bytes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,9 +46,18 @@ pub struct AppendHead {
     pub at: UnixMillis,
     /// Incarnations that have ended. Their clients may publish here now, so their late commands must not count.
     pub ended: Vec<Incarnation>,
-    /// The ceilings of those brokers in the command that have one.
+    /// Only for those brokers in the command whose total is not the default.
     #[serde(skip)]
-    pub ceilings: BTreeMap<BrokerId, ShardCeiling>,
+    pub totals: BTreeMap<BrokerId, Total>,
+}
+
+/// What else the proposer knows about a broker's queues in all shards, besides [`AppendRun::fill`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Total {
+    /// The operator's ceiling on them.
+    pub ceiling: Option<ShardCeiling>,
+    /// The identity that has filled them. The queues of the others still have room.
+    pub filled_by: Option<ShortOwner>,
 }
 
 /// Items of one broker.
@@ -224,20 +234,20 @@ impl Item<'_> {
 impl<'a> Append<'a> {
     /// Encodes it for the log.
     pub fn encode(&self) -> Bytes {
-        if self.head.ceilings.is_empty() {
+        if self.head.totals.is_empty() {
             encode(VERSION, self)
         } else {
-            encode(WITH_CEILINGS, &(&self.head.ceilings, self))
+            encode(WITH_TOTALS, &(&self.head.totals, self))
         }
     }
 
     /// The same bytes, from runs whose bodies are encoded items.
     pub fn join(head: &AppendHead, runs: &[&Run], terms: impl Fn(BrokerId) -> (QueueLimits, BrokerFill)) -> Bytes {
         let mut command = Vec::with_capacity(runs.iter().map(|run| run.body.len() + 64).sum::<usize>() + 64);
-        if head.ceilings.is_empty() {
+        if head.totals.is_empty() {
             command.push(VERSION);
         } else {
-            command.extend_from_slice(&encode(WITH_CEILINGS, &head.ceilings));
+            command.extend_from_slice(&encode(WITH_TOTALS, &head.totals));
         }
         // Writing to a vector cannot fail.
         command = postcard::to_extend(&(head, runs.len()), command).unwrap_or_default();
@@ -252,12 +262,10 @@ impl<'a> Append<'a> {
     pub fn decode(bytes: &'a [u8]) -> Option<Result<Self, UnknownCommand>> {
         match *bytes.first()? {
             VERSION => Some(decode(VERSION, bytes, "shard append")),
-            WITH_CEILINGS => {
-                Some(decode(WITH_CEILINGS, bytes, "shard append").map(|(ceilings, mut append): (_, Self)| {
-                    append.head.ceilings = ceilings;
-                    append
-                }))
-            }
+            WITH_TOTALS => Some(decode(WITH_TOTALS, bytes, "shard append").map(|(totals, mut append): (_, Self)| {
+                append.head.totals = totals;
+                append
+            })),
             _ => None,
         }
     }

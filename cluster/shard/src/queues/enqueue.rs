@@ -6,8 +6,7 @@ use rookery_base::ids::{BrokerId, Epoch, Incarnation, QueueId};
 use rookery_base::topics::name_hash;
 use rookery_storage::messages::Key;
 
-use super::append::{Addressed, Append, AppendRun, Item, Matching, Once, Publish, Receivers};
-use super::ceiling::ShardCeiling;
+use super::append::{Addressed, Append, AppendRun, Item, Matching, Once, Publish, Receivers, Total};
 use super::queue_limits::{Admission, Arrival, BrokerFill, WhenFull};
 use super::queued::{Delivery, Queued, QueuedMessage, UNREAD};
 use crate::news::{Fate, Messages};
@@ -35,8 +34,8 @@ impl ShardState {
             let skipped = taken_before.min(run.items.len() as u64);
             taken_before -= skipped;
             self.change_limits(run.broker, run.limits);
-            let ceiling = if self.has_work_queues() { head.ceilings.get(&run.broker) } else { None };
-            let before = ceiling.map(|ceiling| (ceiling, self.queued_of(run.broker)));
+            let total = head.totals.get(&run.broker).filter(|_| self.has_work_queues()).copied().unwrap_or_default();
+            let before = total.ceiling.map(|ceiling| (ceiling, self.queued_of(run.broker)));
             let is_frozen = self.gate(run.broker) == Gate::Frozen;
             for item in &run.items[skipped as usize..] {
                 if out.is_full() {
@@ -47,7 +46,7 @@ impl ShardState {
                     Item::Publish(_) if is_frozen => {}
                     Item::Publish(publish) => {
                         self.find_receivers(run.broker, publish, &mut found);
-                        self.enqueue((run, head.at), ceiling, publish, &found, out);
+                        self.enqueue((run, head.at), &total, publish, &found, out);
                     }
                     Item::Release(handshake) => self.queues.release(run.broker, handshake),
                     &Item::RetainedQueued { client, epoch, filter } => {
@@ -137,7 +136,7 @@ impl ShardState {
     fn enqueue(
         &mut self,
         (run, at): (&AppendRun<'_>, UnixMillis),
-        ceiling: Option<&ShardCeiling>,
+        total: &Total,
         publish: &Publish<'_>,
         to: &Found,
         out: &mut Queued,
@@ -153,12 +152,11 @@ impl ShardState {
         let lifetime = run.limits.lifetime(publish.expiry);
         let message = QueuedMessage { queued_at: at, lifetime, topic: publish.topic, content: publish.content };
         let mut body = None;
-        let terms = (run.fill != BrokerFill::Room).then(|| self.terms(run.broker));
         let taken = to.iter().filter_map(|&(queue, delivery)| {
             let has_room =
-                terms.is_some_and(|terms| self.queue(queue).is_some_and(|it| terms.has_room_for(it.identity)));
+                total.filled_by.is_some() && self.queue(queue).is_some_and(|it| it.identity != total.filled_by);
             let admission = if has_room { Admission { fill: BrokerFill::Room, ..admission } } else { admission };
-            let pushed = match ceiling {
+            let pushed = match &total.ceiling {
                 Some(ceiling) => self.push_within(ceiling, queue, &message, admission),
                 None => self.push(queue, &message, admission),
             };

@@ -20,7 +20,8 @@ impl From<Owner> for ShortOwner {
     }
 }
 
-/// The identities whose queues hold the most bytes and the most messages of a broker. Usually they are the same one.
+/// The identities whose queues hold the most bytes and the most messages of a broker, and the one that has filled the
+/// broker. Usually they are the same one.
 pub type LargestIdentities = BTreeMap<ShortOwner, QueueSize>;
 
 /// Only identities with messages.
@@ -39,18 +40,22 @@ impl IdentityUsage {
         }
     }
 
-    fn largest(&self, broker: BrokerId) -> LargestIdentities {
+    fn largest(&self, broker: BrokerId, filled_by: Option<ShortOwner>) -> LargestIdentities {
         let owners = (broker, ShortOwner(NonZeroU32::MIN))..=(broker, ShortOwner(NonZeroU32::MAX));
         let all = || self.0.range(owners.clone()).map(|((_, owner), size)| (*owner, *size));
         let by_bytes = all().max_by_key(|(_, size)| size.bytes);
-        by_bytes.into_iter().chain(all().max_by_key(|(_, size)| size.messages)).collect()
+        let by_messages = all().max_by_key(|(_, size)| size.messages);
+        // Where another identity is larger, these messages would otherwise count against the room of the others.
+        let filling = filled_by.and_then(|owner| Some((owner, *self.0.get(&(broker, owner))?)));
+        [by_bytes, by_messages, filling].into_iter().flatten().collect()
     }
 }
 
 impl ShardState {
     /// The [`LargestIdentities`] of each broker that has any. It takes a pass over all identities with messages.
     pub fn largest_identities(&self) -> BTreeMap<BrokerId, LargestIdentities> {
-        let all = self.queues.usage.keys().map(|broker| (*broker, self.queues.identities.largest(*broker)));
+        let of = |broker| self.queues.identities.largest(broker, self.terms(broker).filled_by);
+        let all = self.queues.usage.keys().map(|broker| (*broker, of(*broker)));
         all.filter(|(_, largest)| !largest.is_empty()).collect()
     }
 }

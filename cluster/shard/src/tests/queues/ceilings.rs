@@ -12,7 +12,8 @@ impl Shard {
         let content = "x".repeat(MESSAGE as usize - topic.len());
         let mut command = append(self.append(&append(0, &[])), &vec![publish(topic, &content); count]);
         let ceiling = QueueSize { messages: u64::MAX, bytes: CEILING };
-        command.head.ceilings.insert(BROKER, ShardCeiling::new(ceiling, QueueSize::default(), 16));
+        let ceiling = Some(ShardCeiling::new(ceiling, QueueSize::default(), 16));
+        command.head.totals.insert(BROKER, crate::Total { ceiling, filled_by: None });
         command.runs[0].limits.when_full = when_full;
         self.append(&command);
         self.state().assert_invariants();

@@ -1,6 +1,7 @@
 //! Brokers whose queues one identity has filled.
 
 use super::*;
+use crate::Total;
 use crate::worker_api::{ANONYMOUS, Owner, Ownership};
 
 fn filled() -> BrokerTerms {
@@ -27,10 +28,10 @@ impl Shard {
         client
     }
 
-    fn publish_in_full_broker(&mut self, terms: BrokerTerms, when_full: WhenFull) {
-        self.apply(&Command::Terms(BROKER, terms).encode());
+    fn publish_in_full_broker(&mut self, filled_by: Option<Owner>, when_full: WhenFull) {
         let mut command = append(self.append(&append(0, &[])), &[publish("t", "m")]);
         (command.runs[0].fill, command.runs[0].limits.when_full) = (BrokerFill::Overfull, when_full);
+        command.head.totals.insert(BROKER, Total { ceiling: None, filled_by: filled_by.map(Into::into) });
         self.append(&command);
         self.state().assert_invariants();
     }
@@ -41,8 +42,8 @@ fn only_the_identity_that_has_filled_the_broker_loses_messages() {
     let mut shard = Shard::at(Level::LATEST, 1);
     let owners = [("guest", Some(ANONYMOUS)), ("user", Owner::new(7)), ("device", None)];
     let clients = owners.map(|(client, owner)| shard.offline(client, owner));
-    for terms in [filled(), BrokerTerms { filled_by: None, ..filled() }] {
-        shard.publish_in_full_broker(terms, WhenFull::DropNewest);
+    for filled_by in [Some(ANONYMOUS), None] {
+        shard.publish_in_full_broker(filled_by, WhenFull::DropNewest);
         assert_eq!(clients.each_ref().map(|client| shard.messages(client).len()), [0, 1, 1]);
     }
 }
@@ -51,7 +52,8 @@ fn only_the_identity_that_has_filled_the_broker_loses_messages() {
 fn the_queues_of_that_identity_refuse_publishes_until_the_broker_has_room() {
     let mut shard = Shard::at(Level::LATEST, 1);
     let [guest, _] = [("guest", Some(ANONYMOUS)), ("device", None)].map(|(client, owner)| shard.offline(client, owner));
-    shard.publish_in_full_broker(filled(), WhenFull::Refuse);
+    shard.apply(&Command::Terms(BROKER, filled()).encode());
+    shard.publish_in_full_broker(Some(ANONYMOUS), WhenFull::Refuse);
     assert_eq!(shard.state().full_queues_of(BROKER), [guest.session.into()]);
     shard.apply(&Command::Terms(BROKER, BrokerTerms { is_full: false, ..filled() }).encode());
     assert_eq!(shard.state().full_queues_of(BROKER), []);
@@ -71,4 +73,17 @@ fn the_messages_of_a_session_count_for_its_current_owner() {
     assert_eq!(largest(&shard), [(ANONYMOUS.into(), 2)]);
     shard.offline("first", Some(Owner::MAX));
     assert_eq!(largest(&shard), [(Owner::MAX.into(), 2)]);
+}
+
+#[test]
+fn the_identity_that_has_filled_the_broker_is_reported_where_it_is_not_the_largest() {
+    let mut shard = Shard::at(Level::LATEST, 1);
+    for (client, owner) in [("guest", ANONYMOUS), ("first", Owner::MAX), ("second", Owner::MAX)] {
+        shard.offline(client, Some(owner));
+    }
+    shard.publish(&[publish("t", "m")]);
+    let is_reported = |shard: &Shard| shard.state().largest_identities()[&BROKER].contains_key(&ANONYMOUS.into());
+    assert!(!is_reported(&shard));
+    shard.apply(&Command::Terms(BROKER, filled()).encode());
+    assert!(is_reported(&shard));
 }
