@@ -5,7 +5,6 @@
 //! such connections. From then on it counts in the share of its [`Payer`].
 
 mod charge;
-mod identities;
 mod shares;
 mod stored;
 #[cfg(test)]
@@ -23,13 +22,13 @@ use rookery_shard::footprint::Stored;
 use rookery_shard::worker_api::Owner;
 
 pub use self::charge::{Charge, FREE_BYTES, Hold, NoMemory};
-use self::identities::KeptByIdentities;
 pub use self::shares::Holders;
 use self::shares::Shares;
 use self::stored::StoredShares;
 use self::unauthenticated::Unauthenticated;
 pub(crate) use self::worker::WorkerBudget;
 use crate::core::MemoryBudget;
+use crate::identities::ByIdentity;
 
 /// What a connection over TCP takes before anything is read, bytes.
 pub const SOCKET_BYTES: usize = 2 << 10;
@@ -55,7 +54,7 @@ pub struct Budgets {
     unauthenticated: Mutex<Unauthenticated>,
     shares: Mutex<Shares>,
     /// A part of `shares`. Each identity leaves a [`reserve`] of what it keeps to the broker's other clients.
-    identities: Mutex<KeptByIdentities>,
+    identities: Mutex<ByIdentity>,
     /// What the node's replicas of shards hold.
     stored: Mutex<StoredShares>,
     evicted: AtomicU64,
@@ -125,10 +124,15 @@ impl Budgets {
     pub fn fills(&self) -> [Fill; 3] {
         let unauthenticated = self.unauthenticated.lock().fill();
         let clients = self.shares.lock().fill("client", |shares, payer, more| {
-            let most = if let Payer::Broker(broker) = payer { self.identities.lock().most(broker) } else { 0 };
+            let most = if let Payer::Broker(broker) = payer { self.kept_by_largest(broker) } else { 0 };
             shares.has_room_to_keep(payer, more + reserve(most))
         });
         [unauthenticated, clients, self.stored.lock().fill()]
+    }
+
+    fn kept_by_largest(&self, broker: BrokerId) -> usize {
+        let identities = self.identities.lock();
+        identities.largest(broker).map_or(0, |owner| identities.of(broker, owner))
     }
 
     /// Budgets that refuse nothing.

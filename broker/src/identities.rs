@@ -1,33 +1,40 @@
-//! What the connected clients of each identity keep in a node's memory.
+//! PURE. How much of one resource the identities of each broker hold on a node.
 
 use std::collections::BTreeMap;
 
 use rookery_base::ids::BrokerId;
+use rookery_base::quota::Holdings;
 use rookery_shard::worker_api::Owner;
 
-/// Only identities that keep anything.
+/// Only brokers and identities that hold anything.
 #[derive(Debug, Default)]
-pub(super) struct KeptByIdentities(BTreeMap<(BrokerId, Owner), usize>);
+pub(crate) struct ByIdentity(BTreeMap<BrokerId, Holdings<Owner>>);
 
-impl KeptByIdentities {
+impl ByIdentity {
+    /// Something of `owner` has changed its size from `before` to `now`.
     pub fn book(&mut self, broker: BrokerId, owner: Owner, before: usize, now: usize) {
-        let bytes = self.0.entry((broker, owner)).or_default();
-        *bytes = (*bytes + now).saturating_sub(before);
-        if *bytes == 0 {
-            self.0.remove(&(broker, owner));
+        let held = self.0.entry(broker).or_default();
+        held.resize(owner, before as u64, now as u64);
+        if held.is_empty() {
+            self.0.remove(&broker);
         }
     }
 
     pub fn of(&self, broker: BrokerId, owner: Owner) -> usize {
-        self.0.get(&(broker, owner)).copied().unwrap_or(0)
+        self.0.get(&broker).map_or(0, |held| held.amount(owner) as usize)
     }
 
-    /// The most that one identity of the broker keeps.
-    pub fn most(&self, broker: BrokerId) -> usize {
-        self.0.range((broker, Owner::MIN)..=(broker, Owner::MAX)).map(|(_, bytes)| *bytes).max().unwrap_or(0)
+    /// See [`Holdings::largest`].
+    pub fn largest(&self, broker: BrokerId) -> Option<Owner> {
+        self.0.get(&broker)?.largest()
+    }
+
+    /// See [`Holdings::limit_for`].
+    pub fn limit_for(&self, broker: BrokerId, owner: Option<Owner>, limit: u64) -> u64 {
+        self.0.get(&broker).map_or(limit, |held| held.limit_for(owner, limit))
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (BrokerId, Owner, usize)> {
-        self.0.iter().map(|(&(broker, owner), &bytes)| (broker, owner, bytes))
+        self.0.iter().flat_map(|(&broker, held)| held.amounts().map(move |(owner, it)| (broker, owner, it as usize)))
     }
 }

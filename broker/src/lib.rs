@@ -4,6 +4,7 @@ mod accountant;
 mod bodies;
 pub mod budgets;
 pub mod core;
+mod identities;
 mod mailbox;
 pub mod measured;
 pub mod migrate;

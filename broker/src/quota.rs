@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use rookery_base::ids::{BrokerId, ClientId};
+use rookery_base::ids::BrokerId;
 
-use super::core::{Quota, Tally};
+use super::core::{Admitted, Quota, Tally};
 
 /// The counts of a node, shared by all clones. The lock is held for a look-up.
 #[derive(Clone, Debug, Default)]
@@ -25,12 +25,12 @@ impl SharedQuota {
 }
 
 impl Quota for SharedQuota {
-    fn take_connection(&mut self, broker: BrokerId, client: &ClientId, most: u32) -> bool {
-        self.0.lock().take_connection(broker, client, most)
+    fn take_connection(&mut self, client: &Admitted) -> bool {
+        self.0.lock().take_connection(client)
     }
 
-    fn give_connection(&mut self, broker: BrokerId, client: &ClientId) {
-        self.0.lock().give_connection(broker, client);
+    fn give_connection(&mut self, client: &Admitted) {
+        self.0.lock().give_connection(client);
     }
 
     fn take_subscriber(&mut self, broker: BrokerId, filter: Arc<str>, most: u32) -> Option<u32> {

@@ -8,14 +8,14 @@ use rookery_base::ids::BrokerId;
 use rookery_shard::worker_api::Owner;
 
 use super::Budgets;
-use super::identities::KeptByIdentities;
 use crate::core::MemoryBudget;
+use crate::identities::ByIdentity;
 
 #[derive(Debug)]
 pub struct WorkerBudget {
     budgets: Arc<Budgets>,
     booked: Mutex<BTreeMap<BrokerId, usize>>,
-    attributed: Mutex<KeptByIdentities>,
+    attributed: Mutex<ByIdentity>,
 }
 
 impl WorkerBudget {

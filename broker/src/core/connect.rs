@@ -157,7 +157,7 @@ impl Core {
         let for_will = more_for_will(&self.clients, &admitted, will_bytes);
         let refusal = if !self.tenants.may_keep(broker, ownership.owner, for_will) {
             Some(NO_MEMORY)
-        } else if !self.tenants.take_connection(broker, &client, admitted.settings.connections) {
+        } else if !self.tenants.take_connection(&admitted) {
             Some(TOO_MANY_CONNECTIONS)
         } else {
             None
@@ -323,7 +323,7 @@ impl Core {
     /// Refuses the CONNECT of a client that waits for its claim. Does nothing if the client is served already, or gone.
     fn refuse_claimed(&mut self, key: ConnKey, ending: Ending, out: &mut Vec<Effect>) {
         if let Some(admitted) = self.clients.claiming(key) {
-            self.tenants.give_connection(admitted.broker, &admitted.client);
+            self.tenants.give_connection(admitted);
             self.note_last_refusal(key, ending);
         }
         if let Some(version) = self.clients.unclaim(key) {

@@ -174,9 +174,9 @@ impl Core {
         self.gates.cancel_requests(self.clock, key);
         match self.clients.retire(key, flush_first) {
             Remains::Nothing => {}
-            Remains::Claim(broker, client, nonce) => {
-                self.tenants.give_connection(broker, &client);
-                out.push(Effect::Abandon { broker, client, nonce });
+            Remains::Claim(admitted, nonce) => {
+                self.tenants.give_connection(&admitted);
+                out.push(Effect::Abandon { broker: admitted.broker, client: admitted.client, nonce });
             }
             Remains::Client(client, buffered) => self.retire_client(key, client, buffered, after, farewell, out),
             Remains::Resuming(resuming, buffered) => {
@@ -232,7 +232,7 @@ impl Core {
         self.tenants.uncount_session(tenant, client.kept_bytes());
         self.tenants.attribute(client.admitted(), client.kept_bytes(), 0);
         if client.leave_connection_limit() {
-            self.tenants.give_connection(client.broker(), client.id());
+            self.tenants.give_connection(client.admitted());
         }
         self.forget_subscriptions(key, &client, out);
         self.redeliver_all(client);

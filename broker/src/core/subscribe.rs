@@ -156,9 +156,7 @@ impl Core {
                 return Err(Ending::with(uncounted, what));
             }
             let consumers = consumers_for(client.settings(), &wanted.filter);
-            let (is_stored, owner) = (client.durable().is_some(), client.admitted().ownership.owner);
-            let room = self.tenants.check_room(client.tenant(), &wanted.filter, consumers, is_stored, owner);
-            if let Err((limit, what)) = room {
+            if let Err((limit, what)) = self.tenants.check_room(client, &wanted.filter, consumers) {
                 *self.stats.subscriptions_refused.entry(limit).or_default() += 1;
                 return Err(Ending::with(ReasonCode::QUOTA_EXCEEDED, what));
             }

@@ -23,6 +23,7 @@ mod again;
 mod bodies;
 mod bursts;
 mod confirm;
+mod connection_limit;
 mod costs;
 mod dialects;
 mod ends;

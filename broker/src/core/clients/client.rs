@@ -16,7 +16,7 @@ use super::meter::Meter;
 use super::reads::Reads;
 use super::turns::FirstRequests;
 use crate::core::keys::{RouteIndex, RouteSet, TenantIndex};
-use crate::core::tenants::{Matches, of_session, of_will};
+use crate::core::tenants::{Matches, of_session, of_subscription, of_will};
 use crate::core::view::{Admitted, Principal};
 use crate::core::will::birth::BirthTopic;
 use crate::mqtt::codec::QoS;
@@ -61,6 +61,8 @@ pub struct Client {
     tenant: TenantIndex,
     /// The filters of its subscriptions, with the `$share` prefix of shared ones.
     pub(super) filters: SmallMap<Arc<str>, ()>,
+    /// The memory for those subscriptions.
+    subscription_bytes: u32,
     /// Its session in the shard, if the shard keeps one.
     durable: Option<Durable>,
     /// SUBACKs and UNSUBACKs that wait.
@@ -123,6 +125,7 @@ impl Client {
             epoch,
             tenant,
             filters: SmallMap::default(),
+            subscription_bytes: 0,
             durable,
             answers: Rare::default(),
             persisting: None,
@@ -281,12 +284,22 @@ impl Client {
 
     /// Adds a subscription. Returns whether it is new.
     pub fn subscribed(&mut self, filter: Arc<str>) -> bool {
-        self.filters.insert(filter, ()).is_none()
+        let bytes = of_subscription(&filter) as u32;
+        let is_new = self.filters.insert(filter, ()).is_none();
+        self.subscription_bytes = self.subscription_bytes.saturating_add(if is_new { bytes } else { 0 });
+        is_new
     }
 
     /// Removes a subscription; `None` if there was none.
     pub fn unsubscribed(&mut self, filter: &str) -> Option<Arc<str>> {
-        self.filters.remove(filter).map(|(filter, ())| filter)
+        let (filter, ()) = self.filters.remove(filter)?;
+        self.subscription_bytes = self.subscription_bytes.saturating_sub(of_subscription(&filter) as u32);
+        Some(filter)
+    }
+
+    /// The memory that its subscriptions take.
+    pub fn subscription_bytes(&self) -> usize {
+        self.subscription_bytes as usize
     }
 
     /// Takes the remembered matches of `topic`, if the client published to it last and its tenant's subscriptions still have

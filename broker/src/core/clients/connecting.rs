@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use rookery_base::clock::Moment;
-use rookery_base::ids::{BrokerId, ClientId, Nonce, WorkerId};
+use rookery_base::ids::{BrokerId, Nonce, WorkerId};
 use rookery_shard::worker_api::cut;
 
 use super::connection::{Claiming, Phase, Resuming};
@@ -43,7 +43,7 @@ pub enum Remains {
     /// Nothing.
     Nothing,
     /// A claim that was requested.
-    Claim(BrokerId, ClientId, Nonce),
+    Claim(Admitted, Nonce),
     /// A session that was being resumed, and the number of bytes that were buffered for the client.
     Resuming(Box<Resuming>, usize),
     /// A client, and the number of bytes that were buffered for it.
@@ -342,9 +342,8 @@ impl Clients {
         let buffered = mem::take(&mut conn.accounted);
         let (remains, nonce) = match mem::replace(&mut conn.phase, Phase::Closing) {
             Phase::Claiming(claiming) => {
-                let Admitted { broker, client, .. } = claiming.admitted;
                 self.claims.remove(&claiming.nonce);
-                return Remains::Claim(broker, client, claiming.nonce);
+                return Remains::Claim(claiming.admitted, claiming.nonce);
             }
             Phase::Active(client) => {
                 let nonce = client.nonce();

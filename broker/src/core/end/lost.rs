@@ -20,7 +20,7 @@ impl Core {
             return false;
         }
         if client.leave_connection_limit() {
-            self.tenants.give_connection(broker, client.id());
+            self.tenants.give_connection(client.admitted());
         }
         let shard = self.feeds.shard_of(broker, client.id());
         self.gates.wait(now, GateId::Disconnects, broker, Waiting::Connection(key), Some(shard));

@@ -17,7 +17,8 @@ use std::mem;
 use std::ops::{Index, IndexMut};
 use std::sync::Arc;
 
-use rookery_base::ids::{BrokerId, ClientId};
+use rookery_base::ids::BrokerId;
+use rookery_base::quota::reserve;
 use rookery_base::topics::ShareStrategy;
 use rookery_shard::footprint;
 use rookery_shard::worker_api::Owner;
@@ -32,6 +33,7 @@ pub use self::options::Options;
 pub use self::quota::{Quota, Tally};
 pub use self::tenant::{DROPPED, Interest, SYS, Tenant, is_shared};
 use super::Admitted;
+use super::clients::Client;
 use super::keys::{RouteIndex, TenantIndex};
 use crate::mqtt::session::{Settings, Undelivered};
 
@@ -303,30 +305,29 @@ impl Tenants {
         self.budget = Some(budget);
     }
 
-    /// Checks that the tenant has room for a new subscription of `filter`, with so many `consumers`. `is_stored`: it
-    /// belongs to a persistent session. `owner` is that of its client.
+    /// Checks that the tenant has room for a new subscription of `filter`, with so many `consumers`.
     ///
     /// # Errors
     /// The label of the counter for the limit that it has reached, and the same for people.
     pub fn check_room(
         &mut self,
-        tenant: TenantIndex,
+        client: &Client,
         filter: &str,
         consumers: usize,
-        is_stored: bool,
-        owner: Option<Owner>,
     ) -> Result<(), (&'static str, &'static str)> {
-        let broker = self.table[tenant].broker();
-        if is_stored && !self.may_store(broker, owner, footprint::of_filter(filter)) {
+        let (broker, owner) = (client.broker(), client.admitted().ownership.owner);
+        if client.durable().is_some() && !self.may_store(broker, owner, footprint::of_filter(filter)) {
             return Err((
                 "session_memory",
                 "the broker's sessions have used up their share of this node's limits.session_mib",
             ));
         }
-        if !self.may_keep(broker, owner, of_subscription(filter) + of_consumers(consumers)) {
+        // A client without an owner is an identity of its own, which the budget does not count.
+        let left_free = if owner.is_none() { reserve(client.subscription_bytes()) } else { 0 };
+        if !self.may_keep(broker, owner, of_subscription(filter) + of_consumers(consumers) + left_free) {
             return Err(("memory", "the broker has used up its memory on this node"));
         }
-        if self.table[tenant].takes_shape(filter) {
+        if self.table[client.tenant()].takes_shape(filter) {
             Ok(())
         } else {
             Err(("shapes", "the broker has too many shapes of filters with +"))
@@ -363,13 +364,13 @@ impl Tenants {
 
     /// See [`Quota::take_connection`].
     #[must_use]
-    pub fn take_connection(&mut self, broker: BrokerId, client: &ClientId, most: u32) -> bool {
-        self.quota.take_connection(broker, client, most)
+    pub fn take_connection(&mut self, client: &Admitted) -> bool {
+        self.quota.take_connection(client)
     }
 
     /// Takes a connection out of the count.
-    pub fn give_connection(&mut self, broker: BrokerId, client: &ClientId) {
-        self.quota.give_connection(broker, client);
+    pub fn give_connection(&mut self, client: &Admitted) {
+        self.quota.give_connection(client);
     }
 
     /// Counts a new subscriber of the filter on the node. Returns the new number; `None` if there are `most` already

@@ -111,17 +111,26 @@ fn a_broker_without_memory_gets_no_new_sessions_but_resumes_its_own() {
     w.connect(Version::V5, "without a session");
 }
 
+/// A new client of `owner` subscribes until it is refused. Returns its connection, and how many subscriptions it has.
+fn fill(w: &mut World, owner: Option<Owner>, client: &str) -> (ConnKey, usize) {
+    let ownership = Ownership { owner, ..Ownership::default() };
+    let admitted = Admitted { ownership, ..World::admitted(client) };
+    let (conn, _) = w.connecting_as(admitted, Connect::new(Version::V5, client));
+    assert_eq!(connack(w, conn), ReasonCode::SUCCESS);
+    let is_refused = |n| suback(w, conn, &format!("{client}/{n:0>300}")) == ReasonCode::QUOTA_EXCEEDED;
+    (conn, (0..1000).position(is_refused).expect("one is refused"))
+}
+
+#[test]
+fn a_client_with_a_credential_of_its_own_leaves_memory_to_the_others() {
+    let (mut w, _) = world_that_keeps(100_000);
+    let (taken, left) = (fill(&mut w, None, "a").1, fill(&mut w, None, "b").1);
+    assert!(left >= taken / 10, "{left} after {taken}");
+}
+
 #[test]
 fn one_identity_leaves_memory_to_the_others_and_gets_its_own_back() {
     let (mut w, _) = world_that_keeps(100_000);
-    let fill = |w: &mut World, owner, client: &str| {
-        let ownership = Ownership { owner, ..Ownership::default() };
-        let admitted = Admitted { ownership, ..World::admitted(client) };
-        let (conn, _) = w.connecting_as(admitted, Connect::new(Version::V5, client));
-        assert_eq!(connack(w, conn), ReasonCode::SUCCESS);
-        let is_refused = |n| suback(w, conn, &format!("{client}/{n:0>300}")) == ReasonCode::QUOTA_EXCEEDED;
-        (conn, (0..1000).position(is_refused).expect("one is refused"))
-    };
     let (guest, taken) = fill(&mut w, Some(ANONYMOUS), "a");
     assert_eq!(fill(&mut w, Some(ANONYMOUS), "b").1, 0);
     let (user, left) = fill(&mut w, Owner::new(7), "c");

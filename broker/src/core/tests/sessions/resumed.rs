@@ -74,7 +74,9 @@ fn a_resumption_that_fails_leaves_the_session_as_it_is() {
         );
         assert_eq!(got(&mut w, conn), ["refused 0x88"]);
         assert_eq!(w.core.tenants.len(), 0);
-        assert!(w.core.tenants.take_connection(B, &"other".into(), 1), "the connection does not count any more");
+        let settings = Arc::new(Settings { connections: 1, ..Settings::default() });
+        let other = Admitted { settings, ..World::admitted("other") };
+        assert!(w.core.tenants.take_connection(&other), "the connection does not count any more");
     }
 }
 
