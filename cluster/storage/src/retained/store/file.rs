@@ -15,8 +15,8 @@ use crate::retained::table::Stored;
 const READ_AHEAD: u64 = 1 << 20;
 /// Messages that are at most this far apart are fetched with one read, bytes.
 const READ_GAP: u64 = 1024;
-/// A new file is synced after this many bytes, so that no single sync holds up publishes for long.
-const SYNC_EVERY: u64 = 4 << 20;
+/// Most bytes of a new file that one sync writes. A disk works in order, so all commits of the node wait for that sync.
+const SYNC_BYTES: usize = 1 << 20;
 
 /// Where a batch begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,11 +50,20 @@ pub(super) struct Appender {
 impl Appender {
     /// Writes a batch without a sync, and gives its position.
     pub fn append(&mut self, body: &[u8]) -> io::Result<Position> {
-        let (at, mut batch) = (self.end, Vec::with_capacity(BATCH_HEADER + body.len()));
-        put_batch(&mut batch, self.salt, at.batch, body);
-        self.file.write_at(at.offset, &batch)?;
-        self.end = at.after(body);
-        Ok(at)
+        self.file.write_at(self.end.offset, &self.next_batch(body))?;
+        Ok(self.advance(body))
+    }
+
+    fn next_batch(&self, body: &[u8]) -> Vec<u8> {
+        let mut batch = Vec::with_capacity(BATCH_HEADER + body.len());
+        put_batch(&mut batch, self.salt, self.end.batch, body);
+        batch
+    }
+
+    /// The next batch is written. Gives its position.
+    fn advance(&mut self, body: &[u8]) -> Position {
+        let end = self.end.after(body);
+        std::mem::replace(&mut self.end, end)
     }
 }
 
@@ -80,11 +89,16 @@ impl NewFile {
     }
 
     pub fn append(&mut self, body: &[u8]) -> io::Result<Position> {
-        if self.to.end.offset - self.synced >= SYNC_EVERY {
-            self.to.file.sync_data()?;
-            self.synced = self.to.end.offset;
+        let mut offset = self.to.end.offset;
+        for piece in self.to.next_batch(body).chunks(SYNC_BYTES) {
+            if (offset - self.synced) as usize + piece.len() > SYNC_BYTES {
+                self.to.file.sync_data()?;
+                self.synced = offset;
+            }
+            self.to.file.write_at(offset, piece)?;
+            offset += piece.len() as u64;
         }
-        self.to.append(body)
+        Ok(self.to.advance(body))
     }
 
     pub fn finish(self) -> io::Result<Appender> {
@@ -150,4 +164,26 @@ pub(super) fn fetch(file: &dyn DiskFile, generation: u64, records: &mut [Stored]
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use rookery_base::disk::{Disk, MemDisk};
+
+    use super::*;
+
+    #[test]
+    fn a_large_batch_of_a_new_file_is_synced_in_pieces() {
+        let body = Vec::from_iter((0..3 * SYNC_BYTES + 99).map(|n| (n % 251) as u8));
+        let write = |failing_sync| {
+            let disk = MemDisk::new(1);
+            disk.create_dir_all(Path::new("/retained"))?;
+            let mut new = NewFile::create(&(Arc::new(disk.clone()) as SharedDisk), Path::new("/retained/file"), 7)?;
+            disk.fail_sync_in(failing_sync);
+            let at = new.append(&body)?;
+            io::Result::Ok(Scanner::new(&*new.to.file)?.batch(at.offset, 7)? == Some((at, &body[..])))
+        };
+        assert!(write(3).is_err());
+        assert!(write(9).unwrap());
+    }
 }
