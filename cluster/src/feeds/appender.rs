@@ -181,7 +181,7 @@ impl Appender {
             // A command says whether a broker is full, and who has filled it. Both must come from the same reports.
             let pressure = self.pressure.lock();
             let terms = |broker| (host.limits(broker).each, pressure.fill(broker));
-            let total = |broker| pressure.total(broker, host.limits(broker).ceiling, shard, self.config.shards.len());
+            let total = |broker| pressure.total(broker, host.limits(broker), shard, self.config.shards.len());
             Some((*worker, stream.next((at, ended), terms, total)?))
         };
         let mut has_proposed = false;

@@ -15,7 +15,9 @@ use rookery_base::clock::{Moment, UnixMillis};
 use rookery_base::consensus::BoxFuture;
 use rookery_base::ids::{BrokerId, GroupId, LogIndex, QueueId, SessionId, SessionName};
 use rookery_base::level::Level;
-use rookery_shard::{BrokerFill, BrokerTerms, ClaimKey, Command, Lifetime, Reading, SessionTerms, ShardState, Trim};
+use rookery_shard::{
+    BrokerFill, BrokerTerms, ClaimKey, Command, Lifetime, Reading, SessionTerms, ShardState, Trim, WhenFull,
+};
 use rookery_storage::messages::{Amount, Key, MessageStore};
 use tokio::time::sleep;
 
@@ -185,11 +187,14 @@ async fn follow_terms(
     for (broker, known) in known {
         let limits = config.host.limits(broker);
         let Fullness { fill, filled_by } = as_of.1.get(&broker).copied().unwrap_or_default();
+        let refuses_at_once =
+            filled_by.is_some() && fill == BrokerFill::Overfull && limits.each.when_full == WhenFull::Refuse;
         let terms = BrokerTerms {
             age: NonZeroU32::new(limits.each.age),
             session_expiry: limits.session_expiry,
             is_full: fill != BrokerFill::Room,
             filled_by,
+            refuses_at_once: refuses_at_once.then_some(limits.each),
         };
         commands.extend((terms != known).then_some(Command::Terms(broker, terms)));
     }

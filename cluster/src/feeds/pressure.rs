@@ -107,12 +107,12 @@ impl Pressure {
     }
 
     /// What a command for `shard`, one of so many `shards`, says about the broker besides its [fill](Self::fill).
-    pub(super) fn total(&self, broker: BrokerId, ceiling: Option<QueueSize>, shard: GroupId, shards: usize) -> Total {
-        let full = self.fills.get(&broker).filter(|it| it.fill != BrokerFill::Room);
-        Total {
-            ceiling: ceiling.map(|ceiling| ShardCeiling::new(ceiling, self.held_outside(broker, shard), shards)),
-            filled_by: full.and_then(|it| it.filled_by),
-        }
+    pub(super) fn total(&self, broker: BrokerId, limits: BrokerQueueLimits, shard: GroupId, shards: usize) -> Total {
+        let filled_by = self.fills.get(&broker).filter(|it| it.fill != BrokerFill::Room).and_then(|it| it.filled_by);
+        let of_shard = |ceiling| ShardCeiling::new(ceiling, self.held_outside(broker, shard), shards);
+        let overshoot = |owner| self.identities(broker).get(&owner).copied().unwrap_or_default() - limits.total;
+        let raised = limits.ceiling.zip(filled_by).map(|(ceiling, owner)| ceiling + overshoot(owner));
+        Total { ceiling: limits.ceiling.map(of_shard), filled_by, ceiling_of_others: raised.map(of_shard) }
     }
 
     /// The brokers whose queues are full, and those in which one identity has used half of the limit.
@@ -155,24 +155,35 @@ impl Pressure {
         });
         self.fills.remove(&broker);
         self.fills.extend((fullness != Fullness::default()).then_some((broker, fullness)));
-        let refuses = fullness.fill != BrokerFill::Room && limits.each.when_full == WhenFull::Refuse;
+        let is_full = fullness.fill != BrokerFill::Room;
+        let refuses = is_full && limits.each.when_full == WhenFull::Refuse;
+        self.has_changed |= set(&mut self.refusals.full_brokers, broker, is_full);
         self.has_changed |= set(&mut self.refusals.brokers, broker, refuses);
         self.has_changed |= set(&mut self.refusals.filled_by_one, broker, refuses && fullness.filled_by.is_some());
     }
 
-    /// An identity counts for only half of the limit against the others.
+    /// Against the others, an identity counts for only half of the limit. Against the ceiling it counts for at most the whole
+    /// limit, because one burst can take it far beyond that.
     fn filled_by(&self, broker: BrokerId, held: QueueSize, limits: BrokerQueueLimits) -> Option<ShortOwner> {
         let half = QueueSize { messages: counted_part(limits.total.messages), bytes: counted_part(limits.total.bytes) };
-        if !held.reaches(half) || limits.ceiling.is_some_and(|ceiling| held.reaches(ceiling)) {
+        if !held.reaches(half) {
             return None;
         }
+        let leaves_room = |own: QueueSize| {
+            let is_at_ceiling = limits.ceiling.is_some_and(|ceiling| (held - (own - limits.total)).reaches(ceiling));
+            !is_at_ceiling && !(held - (own - half)).reaches(limits.total)
+        };
+        self.identities(broker).into_iter().find(|(_, own)| own.reaches(half) && leaves_room(*own)).map(|it| it.0)
+    }
+
+    /// What the identities hold that the shards have reported.
+    fn identities(&self, broker: BrokerId) -> BTreeMap<ShortOwner, QueueSize> {
         let mut identities = BTreeMap::<ShortOwner, QueueSize>::new();
-        for (owner, size) in self.usage.get(&broker)?.values().flat_map(|usage| &usage.largest) {
+        for (owner, size) in self.usage.get(&broker).into_iter().flatten().flat_map(|(_, usage)| &usage.largest) {
             let sum = identities.entry(*owner).or_default();
             *sum = *sum + *size;
         }
-        let leaves_room = |own: QueueSize| !(held - (own - half)).reaches(limits.total);
-        identities.into_iter().find(|(_, own)| own.reaches(half) && leaves_room(*own)).map(|(owner, _)| owner)
+        identities
     }
 
     pub(super) fn held(&self, broker: BrokerId) -> Option<QueueSize> {
@@ -380,6 +391,7 @@ mod tests {
         assert_eq!([24, 25, 50, 500].map(|own| filled(own, 49, None).0), [false, true, true, true]);
         assert_eq!([49, 50].map(|others| filled(50, others, None)), [(true, false), (false, true)]);
         assert_eq!([19, 20].map(|others| filled(50, others, Some(120))), [(true, false), (false, true)]);
+        assert_eq!([19, 20].map(|others| filled(500, others, Some(120))), [(true, false), (false, true)]);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Publishes for the queues in shards. These tests answer in place of the shards.
 
 use rookery_base::ids::GroupId;
-use rookery_shard::worker_api::{FeedEvent, Receipt, Sharding};
+use rookery_shard::worker_api::{FeedEvent, Receipt, Refusals, Sharding};
 use rookery_storage::retained::{Page, Pages};
 
 use super::*;
@@ -144,6 +144,21 @@ fn a_subscription_without_retained_messages_needs_no_append() {
 #[test]
 fn the_end_of_retained_messages_is_appended_behind_them() {
     assert_eq!(after_retained_reads(&["kept"]), (Vec::new(), 2));
+}
+
+#[test]
+fn without_room_a_retained_message_skips_the_queue_and_its_subscription_stays_marked() {
+    let full_disk = Refusals { full_shards: [GroupId(1)].into(), ..Refusals::default() };
+    for refusals in [full_disk, Refusals { full_brokers: [B].into(), ..Refusals::default() }] {
+        let ((mut w, conn, nonce), table) = (with_session(), retained::table(&[("kept", None)]));
+        w.step(Input::Feed(&FeedEvent::Refusals(Arc::new(refusals))));
+        begin_read(&mut w, conn, nonce, "kept");
+        w.sent(conn, Version::V5);
+        let page = table.page(B, "kept", None, w.view.wall, Pages { messages: 9, bytes: 999, steps: 9 });
+        assert_eq!((w.step(Input::Retained { conn, filter: "kept", page }), w.flush()), (vec![], vec![]));
+        let [Packet::Publish(sent)] = &w.sent(conn, Version::V5)[..] else { panic!("nothing is sent") };
+        assert_eq!((sent.topic.as_str(), sent.qos, sent.retain), ("kept", QoS::AtLeastOnce, true));
+    }
 }
 
 #[test]

@@ -58,6 +58,8 @@ pub struct Total {
     pub ceiling: Option<ShardCeiling>,
     /// The identity that has filled them. The queues of the others still have room.
     pub filled_by: Option<ShortOwner>,
+    /// The ceiling for those other queues. It leaves out what that identity has taken beyond the broker's limit.
+    pub ceiling_of_others: Option<ShardCeiling>,
 }
 
 /// Items of one broker.

@@ -155,8 +155,11 @@ impl ShardState {
         let taken = to.iter().filter_map(|&(queue, delivery)| {
             let has_room =
                 total.filled_by.is_some() && self.queue(queue).is_some_and(|it| it.identity != total.filled_by);
-            let admission = if has_room { Admission { fill: BrokerFill::Room, ..admission } } else { admission };
-            let pushed = match &total.ceiling {
+            let (admission, ceiling) = match has_room {
+                true => (Admission { fill: BrokerFill::Room, ..admission }, &total.ceiling_of_others),
+                false => (admission, &total.ceiling),
+            };
+            let pushed = match ceiling {
                 Some(ceiling) => self.push_within(ceiling, queue, &message, admission),
                 None => self.push(queue, &message, admission),
             };

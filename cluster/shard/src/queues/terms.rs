@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::identities::ShortOwner;
 use crate::notes::NoteId;
-use crate::{ClaimKey, Outcome, Queue, ShardState, WhenFull};
+use crate::{ClaimKey, Outcome, Queue, QueueLimits, ShardState, WhenFull};
 
 /// What the shard's leader has last told it about a broker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,6 +20,9 @@ pub struct BrokerTerms {
     pub is_full: bool,
     /// The identity whose queues hold at least half of that limit, while all other queues together still have room.
     pub filled_by: Option<ShortOwner>,
+    /// The limits of each queue, if all queues of that identity must refuse publishes at once. Otherwise a queue begins to
+    /// refuse after its next message, which spares a large fleet of one identity from announcing all its filters.
+    pub refuses_at_once: Option<QueueLimits>,
 }
 
 impl BrokerTerms {
@@ -75,6 +78,9 @@ impl ShardState {
             for id in self.full_queues_of(broker) {
                 self.admit_if_room(id);
             }
+        }
+        if let Some(limits) = terms.refuses_at_once {
+            self.queues_of(broker).into_iter().for_each(|id| self.announce_if_full(id, limits, false));
         }
         self.queues.note_command();
         Outcome::Done

@@ -331,6 +331,12 @@ impl ShardState {
             self.count_memory(key.broker, memory(*options), memory(before));
         }
         self.resize_filters(key, less, more);
+        if more > 0
+            && let Some(limits) = self.terms(key.broker).refuses_at_once
+            && let Some(session) = self.sessions.get(key)
+        {
+            self.announce_if_full(session.id.into(), limits, false);
+        }
     }
 
     /// Subscriptions of the session that `by` serves: those after `after`, as many as fit into an answer.

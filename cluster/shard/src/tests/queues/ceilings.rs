@@ -13,7 +13,7 @@ impl Shard {
         let mut command = append(self.append(&append(0, &[])), &vec![publish(topic, &content); count]);
         let ceiling = QueueSize { messages: u64::MAX, bytes: CEILING };
         let ceiling = Some(ShardCeiling::new(ceiling, QueueSize::default(), 16));
-        command.head.totals.insert(BROKER, crate::Total { ceiling, filled_by: None });
+        command.head.totals.insert(BROKER, crate::Total { ceiling, ..<_>::default() });
         command.runs[0].limits.when_full = when_full;
         self.append(&command);
         self.state().assert_invariants();

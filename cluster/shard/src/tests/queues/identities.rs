@@ -31,7 +31,7 @@ impl Shard {
     fn publish_in_full_broker(&mut self, filled_by: Option<Owner>, when_full: WhenFull) {
         let mut command = append(self.append(&append(0, &[])), &[publish("t", "m")]);
         (command.runs[0].fill, command.runs[0].limits.when_full) = (BrokerFill::Overfull, when_full);
-        command.head.totals.insert(BROKER, Total { ceiling: None, filled_by: filled_by.map(Into::into) });
+        command.head.totals.insert(BROKER, Total { filled_by: filled_by.map(Into::into), ..Total::default() });
         self.append(&command);
         self.state().assert_invariants();
     }
@@ -57,6 +57,32 @@ fn the_queues_of_that_identity_refuse_publishes_until_the_broker_has_room() {
     assert_eq!(shard.state().full_queues_of(BROKER), [guest.session.into()]);
     shard.apply(&Command::Terms(BROKER, BrokerTerms { is_full: false, ..filled() }).encode());
     assert_eq!(shard.state().full_queues_of(BROKER), []);
+}
+
+#[test]
+fn beyond_the_limit_its_empty_and_new_queues_refuse_too() {
+    let mut shard = Shard::at(Level::LATEST, 1);
+    let [empty, _] = [("empty", Some(ANONYMOUS)), ("device", None)].map(|(client, owner)| shard.offline(client, owner));
+    let limits = QueueLimits { when_full: WhenFull::Refuse, ..append(0, &[]).runs[0].limits };
+    shard.apply(&Command::Terms(BROKER, BrokerTerms { refuses_at_once: Some(limits), ..filled() }).encode());
+    let [new, _] = [("new", Some(ANONYMOUS)), ("other", None)].map(|(client, owner)| shard.offline(client, owner));
+    shard.state().assert_invariants();
+    assert_eq!(shard.state().full_queues_of(BROKER), [empty.session.into(), new.session.into()]);
+    assert_eq!(ShardState::restore(&shard.state().snapshot()).as_ref(), Ok(shard.state()));
+    shard.apply(&Command::Terms(BROKER, BrokerTerms::default()).encode());
+    assert_eq!(shard.state().full_queues_of(BROKER), []);
+}
+
+#[test]
+fn the_others_have_a_ceiling_of_their_own() {
+    let mut shard = Shard::at(Level::LATEST, 1);
+    let clients = [("guest", Some(ANONYMOUS)), ("device", None)].map(|(client, owner)| shard.offline(client, owner));
+    let [ceiling, ceiling_of_others] =
+        [0, 1000].map(|bytes| Some(ShardCeiling::new(QueueSize { messages: u64::MAX, bytes }, <_>::default(), 1)));
+    let mut command = append(shard.append(&append(0, &[])), &[publish("t", "m")]);
+    command.head.totals.insert(BROKER, Total { ceiling, filled_by: Some(ANONYMOUS.into()), ceiling_of_others });
+    shard.append(&command);
+    assert_eq!(clients.each_ref().map(|client| shard.messages(client).len()), [0, 1]);
 }
 
 #[test]
