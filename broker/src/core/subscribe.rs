@@ -156,7 +156,7 @@ impl Core {
                 return Err(Ending::with(uncounted, what));
             }
             let consumers = consumers_for(client.settings(), &wanted.filter);
-            if let Err((limit, what)) = self.tenants.check_room(client, &wanted.filter, consumers) {
+            if let Err((limit, what)) = self.tenants.check_room(client.as_subscriber(), &wanted.filter, consumers) {
                 *self.stats.subscriptions_refused.entry(limit).or_default() += 1;
                 return Err(Ending::with(ReasonCode::QUOTA_EXCEEDED, what));
             }

@@ -16,7 +16,7 @@ use super::meter::Meter;
 use super::reads::Reads;
 use super::turns::FirstRequests;
 use crate::core::keys::{RouteIndex, RouteSet, TenantIndex};
-use crate::core::tenants::{Matches, of_session, of_subscription, of_will};
+use crate::core::tenants::{Matches, Subscriber, of_session, of_subscription, of_will};
 use crate::core::view::{Admitted, Principal};
 use crate::core::will::birth::BirthTopic;
 use crate::mqtt::codec::QoS;
@@ -297,9 +297,14 @@ impl Client {
         Some(filter)
     }
 
-    /// The memory that its subscriptions take.
-    pub fn subscription_bytes(&self) -> usize {
-        self.subscription_bytes as usize
+    /// What decides whether its tenant has room for another of its subscriptions.
+    pub fn as_subscriber(&self) -> Subscriber {
+        Subscriber {
+            tenant: self.tenant,
+            owner: self.admitted.ownership.owner,
+            is_stored: self.durable.is_some(),
+            subscription_bytes: self.subscription_bytes as usize,
+        }
     }
 
     /// Takes the remembered matches of `topic`, if the client published to it last and its tenant's subscriptions still have

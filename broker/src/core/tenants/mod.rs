@@ -33,7 +33,6 @@ pub use self::options::Options;
 pub use self::quota::{Quota, Tally};
 pub use self::tenant::{DROPPED, Interest, SYS, Tenant, is_shared};
 use super::Admitted;
-use super::clients::Client;
 use super::keys::{RouteIndex, TenantIndex};
 use crate::mqtt::session::{Settings, Undelivered};
 
@@ -42,6 +41,17 @@ const PAST: usize = 4096;
 
 /// Most bytes in the caches of matches of all tenants of a worker, as of the last tick.
 const REMEMBERED_BYTES: usize = 32 << 20;
+
+/// A client that wants another subscription.
+#[derive(Clone, Copy, Debug)]
+pub struct Subscriber {
+    pub tenant: TenantIndex,
+    pub owner: Option<Owner>,
+    /// Whether it has a persistent session.
+    pub is_stored: bool,
+    /// The memory that its subscriptions take.
+    pub subscription_bytes: usize,
+}
 
 /// All tenants of a worker.
 #[derive(Debug)]
@@ -311,23 +321,24 @@ impl Tenants {
     /// The label of the counter for the limit that it has reached, and the same for people.
     pub fn check_room(
         &mut self,
-        client: &Client,
+        client: Subscriber,
         filter: &str,
         consumers: usize,
     ) -> Result<(), (&'static str, &'static str)> {
-        let (broker, owner) = (client.broker(), client.admitted().ownership.owner);
-        if client.durable().is_some() && !self.may_store(broker, owner, footprint::of_filter(filter)) {
+        let Subscriber { tenant, owner, is_stored, subscription_bytes } = client;
+        let broker = self.table[tenant].broker();
+        if is_stored && !self.may_store(broker, owner, footprint::of_filter(filter)) {
             return Err((
                 "session_memory",
                 "the broker's sessions have used up their share of this node's limits.session_mib",
             ));
         }
         // A client without an owner is an identity of its own, which the budget does not count.
-        let left_free = if owner.is_none() { reserve(client.subscription_bytes()) } else { 0 };
+        let left_free = if owner.is_none() { reserve(subscription_bytes) } else { 0 };
         if !self.may_keep(broker, owner, of_subscription(filter) + of_consumers(consumers) + left_free) {
             return Err(("memory", "the broker has used up its memory on this node"));
         }
-        if self.table[client.tenant()].takes_shape(filter) {
+        if self.table[tenant].takes_shape(filter) {
             Ok(())
         } else {
             Err(("shapes", "the broker has too many shapes of filters with +"))

@@ -101,7 +101,7 @@ async fn filters_end_at_the_share_of_their_broker_and_give_it_back() {
             Err(other) => panic!("{other}"),
         });
     }
-    assert_eq!(reasons, [[ReasonCode::SUCCESS; 4].as_slice(), &[ReasonCode::QUOTA_EXCEEDED; 2]].concat());
+    assert_eq!(reasons, [[ReasonCode::SUCCESS; 3], [ReasonCode::QUOTA_EXCEEDED; 3]].concat());
     drop(client);
     until(|| budgets.stats().clients == 0).await;
 }
