@@ -155,9 +155,7 @@ impl Pressure {
         });
         self.fills.remove(&broker);
         self.fills.extend((fullness != Fullness::default()).then_some((broker, fullness)));
-        let is_full = fullness.fill != BrokerFill::Room;
-        let refuses = is_full && limits.each.when_full == WhenFull::Refuse;
-        self.has_changed |= set(&mut self.refusals.full_brokers, broker, is_full);
+        let refuses = fullness.fill != BrokerFill::Room && limits.each.when_full == WhenFull::Refuse;
         self.has_changed |= set(&mut self.refusals.brokers, broker, refuses);
         self.has_changed |= set(&mut self.refusals.filled_by_one, broker, refuses && fullness.filled_by.is_some());
     }

@@ -10,8 +10,8 @@ use rustix::fs::{FallocateFlags, fallocate};
 
 use super::{run, tool};
 
-/// The file is sparse, so it takes only what the node writes.
-const BYTES: u64 = 2 << 30;
+/// The file is sparse, so it takes only what the node writes. The load `readers` queues 1.5 GB.
+const BYTES: u64 = 4 << 30;
 /// The name of the file that fills the disk.
 const FILLER: &str = "filler";
 

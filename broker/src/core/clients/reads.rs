@@ -27,8 +27,6 @@ struct Read {
     restarted: bool,
     /// How many entries [`Reads::seen`] had when the client subscribed. The client gets these messages again.
     seen_before: usize,
-    /// Whether a message has gone to the client directly, because the queue of its session had no room.
-    has_skipped_queue: bool,
 }
 
 /// All retained messages that are to be read for a client.
@@ -43,14 +41,7 @@ pub struct Reads {
 impl Reads {
     fn begin(&mut self, filter: &Arc<str>, seen_before: usize) {
         let next = self.next.made();
-        let read = Read {
-            filter: filter.clone(),
-            after: None,
-            asked: false,
-            restarted: false,
-            seen_before,
-            has_skipped_queue: false,
-        };
+        let read = Read { filter: filter.clone(), after: None, asked: false, restarted: false, seen_before };
         if let Some(first) = next.front_mut().filter(|first| first.asked && first.filter == *filter) {
             *first = Read { asked: true, restarted: true, ..read };
         } else {
@@ -127,18 +118,6 @@ impl Client {
         let before = self.reads.next.front().map_or(0, |read| read.seen_before);
         let seen = self.reads.seen.get(before..).unwrap_or_default();
         !seen.is_empty() && seen.contains(&hash_of(message))
-    }
-
-    /// A message of the current page goes to the client directly, although its session has a queue.
-    pub fn skip_queue(&mut self) {
-        if let Some(read) = self.reads.next.existing().and_then(VecDeque::front_mut) {
-            read.has_skipped_queue = true;
-        }
-    }
-
-    /// Whether that has happened to any message of the current read.
-    pub fn has_skipped_queue(&self) -> bool {
-        self.reads.next.front().is_some_and(|read| read.has_skipped_queue)
     }
 
     /// The current page is delivered. The next one begins at `next`; `None` after the last.

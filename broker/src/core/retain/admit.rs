@@ -1,9 +1,10 @@
-//! Lets large pages of retained messages wait in the store until the node has memory for them (P12).
+//! Lets large pages of retained messages wait in the store until the node has memory for them, and the disks have room (P12).
 
 use std::collections::BTreeMap;
 
 use rookery_base::ids::BrokerId;
 use rookery_base::limits::FORWARD_WINDOW_BYTES;
+use rookery_shard::worker_api::Refusals;
 use rookery_storage::retained::Page;
 
 use super::read::decoded;
@@ -19,7 +20,7 @@ const UNCOMMITTED_BYTES: usize = FORWARD_WINDOW_BYTES;
 pub(super) struct PageAdmission {
     /// The large pages on their way into queues, with their bytes.
     uncommitted: BTreeMap<ConnKey, (BrokerId, usize)>,
-    /// Connections that wait for the commit of those pages.
+    /// Connections that wait for the commit of those pages, or for room on a disk.
     behind_commits: WaitList,
     /// Connections that wait for room in the node's pool.
     without_room: WaitList,
@@ -39,7 +40,11 @@ fn bytes_if_large(page: &Page) -> Option<usize> {
     (bytes > LARGE_BYTES).then_some(bytes)
 }
 
-fn room_to_queue(uncommitted: &BTreeMap<ConnKey, (BrokerId, usize)>, broker: BrokerId) -> usize {
+fn room_to_queue(uncommitted: &BTreeMap<ConnKey, (BrokerId, usize)>, refusals: &Refusals, broker: BrokerId) -> usize {
+    // Otherwise subscribers alone could use up the reserve of a disk.
+    if refusals.lacks_any_disk(broker) {
+        return 0;
+    }
     let own = uncommitted.values().filter(|(of, _)| *of == broker);
     UNCOMMITTED_BYTES.saturating_sub(own.map(|(_, bytes)| bytes).sum())
 }
@@ -56,7 +61,7 @@ impl Core {
         let admission = &mut self.retention.admission;
         if !large.all(|(_, publish)| self.room.fits(broker, &Message::new(publish.topic, &publish))) {
             admission.without_room.push(broker, key, bytes);
-        } else if is_queued && room_to_queue(&admission.uncommitted, broker) == 0 {
+        } else if is_queued && room_to_queue(&admission.uncommitted, self.feeds.refusals(), broker) == 0 {
             admission.behind_commits.push(broker, key, bytes);
         } else {
             return true;
@@ -85,7 +90,7 @@ impl Core {
 
     fn repeat_queued_pages(&mut self) {
         let PageAdmission { uncommitted, behind_commits, .. } = &mut self.retention.admission;
-        for key in behind_commits.take(|broker| room_to_queue(uncommitted, broker)) {
+        for key in behind_commits.take(|broker| room_to_queue(uncommitted, self.feeds.refusals(), broker)) {
             self.repeat_page(key);
         }
     }

@@ -136,9 +136,7 @@ impl Core {
         let is_queued = self.tenants[client.tenant()].options(key, filter).is_some_and(|it| it.qos != QoS::AtMostOnce);
         let Some(session) = client.session_name().filter(|_| is_queued) else { return };
         // A repeated SUBSCRIBE has marked the subscription again, and only its own read may remove that mark.
-        let is_repeated = client.reads_after_suback().any(|later| **later == *filter);
-        // A message that has skipped the queue may be lost with the connection. The mark has it read again.
-        let is_last = page.next.is_none() && !is_repeated && !client.has_skipped_queue();
+        let is_last = page.next.is_none() && !client.reads_after_suback().any(|later| **later == *filter);
         // A report shares its commit with claims and releases. It could overtake messages, so the page must be empty.
         if is_last
             && page.found.is_empty()
@@ -162,21 +160,12 @@ impl Core {
         client.session_mut().feed_mut().into_iter().for_each(|feed| feed.copies.awaits_commit = waits);
     }
 
-    /// Sends a retained message to the session's queue, if that takes it. Otherwise returns the highest QoS with which the
-    /// client gets it directly, unless it is outdated.
-    fn queue_retained(&mut self, key: ConnKey, options: Options, message: &mut Message<'_>, time: u64) -> Option<QoS> {
-        let client = self.clients.active(key)?;
-        let (broker, is_queued) = (client.broker(), message.qos.min(options.qos) != QoS::AtMostOnce);
-        // Bridges and push subscriptions need the positions of a queue.
-        let may_skip = !client.settings().exempt;
-        let Some(feed) = client.session_mut().feed_mut().filter(|_| is_queued) else { return Some(options.qos) };
-        // Otherwise subscribers alone could exceed the broker's limit, and use up the reserve of the disk.
-        if may_skip && self.feeds.refusals().lacks_room(broker, feed.shard()) {
-            let is_outdated = feed.copies.is_outdated_already(message.topic, time);
-            client.skip_queue();
-            // Only the shard could continue a QoS 2 handshake over the next connection.
-            return (!is_outdated).then_some(QoS::AtLeastOnce);
-        }
+    /// Sends a retained message to the session's queue. False if it does not go there.
+    fn queue_retained(&mut self, key: ConnKey, options: Options, message: &mut Message<'_>, time: u64) -> bool {
+        let Some(client) = self.clients.active(key).filter(|_| message.qos.min(options.qos) != QoS::AtMostOnce) else {
+            return false;
+        };
+        let Some(feed) = client.session_mut().feed_mut() else { return false };
         feed.copies.send(message.topic);
         message.retain = true;
         let route = self.routes.to(Holder::Shard(feed.shard()));
@@ -184,8 +173,8 @@ impl Core {
             (Options { retain_as_published: true, ..options }.to_bits(), Addressed::Retained(client.epoch()));
         let (to, marks) =
             (Receivers::Session { client: client.id(), options, reason }, Marks { time: Some(time), traced: None });
-        self.routes.append(route, broker, |body| body.put_queued(message, marks, to));
-        None
+        self.routes.append(route, client.broker(), |body| body.put_queued(message, marks, to));
+        true
     }
 
     fn deliver_retained(&mut self, now: Moment, read_at: UnixMillis, key: ConnKey, filter: &str, found: &Found) {
@@ -208,11 +197,13 @@ impl Core {
         {
             return;
         }
-        let Some(qos) = self.queue_retained(key, options, &mut message, found.stamp.time.0) else { return };
+        if self.queue_retained(key, options, &mut message, found.stamp.time.0) {
+            return;
+        }
         self.room.hold(self.tenants[tenant].broker(), &mut message);
         message.dedup_key = self.next_dedup_key(publish.qos);
         let ids: Vec<u32> = options.id.into_iter().collect();
-        match self.clients.deliver_own(now, key, &mut message, qos, true, &ids) {
+        match self.clients.deliver_own(now, key, &mut message, options.qos, true, &ids) {
             Some(Delivery::Written | Delivery::Queued) => {
                 self.stats.publishes_delivered += 1;
                 self.tenants[tenant].count_delivered(1, message.payload.len() as u64);

@@ -147,18 +147,21 @@ fn the_end_of_retained_messages_is_appended_behind_them() {
 }
 
 #[test]
-fn without_room_a_retained_message_skips_the_queue_and_its_subscription_stays_marked() {
+fn a_large_page_of_retained_messages_waits_until_the_disk_has_room() {
+    let topic = "t".repeat(20_000);
+    let ((mut w, conn, nonce), table) = (with_session(), retained::table(&[(&topic, None)]));
+    let page = table.page(B, "#", None, w.view.wall, Pages { messages: 9, bytes: 99_999, steps: 9 });
     let full_disk = Refusals { full_shards: [GroupId(1)].into(), ..Refusals::default() };
-    for refusals in [full_disk, Refusals { full_brokers: [B].into(), ..Refusals::default() }] {
-        let ((mut w, conn, nonce), table) = (with_session(), retained::table(&[("kept", None)]));
-        w.step(Input::Feed(&FeedEvent::Refusals(Arc::new(refusals))));
-        begin_read(&mut w, conn, nonce, "kept");
-        w.sent(conn, Version::V5);
-        let page = table.page(B, "kept", None, w.view.wall, Pages { messages: 9, bytes: 999, steps: 9 });
-        assert_eq!((w.step(Input::Retained { conn, filter: "kept", page }), w.flush()), (vec![], vec![]));
-        let [Packet::Publish(sent)] = &w.sent(conn, Version::V5)[..] else { panic!("nothing is sent") };
-        assert_eq!((sent.topic.as_str(), sent.qos, sent.retain), ("kept", QoS::AtLeastOnce, true));
-    }
+    w.step(Input::Feed(&FeedEvent::Refusals(Arc::new(full_disk))));
+    begin_read(&mut w, conn, nonce, "#");
+    w.step(Input::Retained { conn, filter: "#", page: page.clone() });
+    w.step(Input::Tick);
+    assert_eq!(w.flush(), []);
+    w.step(Input::Feed(&FeedEvent::Refusals(Arc::default())));
+    w.step(Input::Tick);
+    assert!(matches!(w.flush()[..], [Effect::ReadRetained { .. }]));
+    w.step(Input::Retained { conn, filter: "#", page });
+    assert!(matches!(w.flush()[..], [Effect::Send { to: Holder::Shard(_), .. }]));
 }
 
 #[test]

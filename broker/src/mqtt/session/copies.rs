@@ -47,12 +47,6 @@ impl StoredCopies {
         }
     }
 
-    /// A copy goes from the store to the client directly. Returns whether the client has a newer message of its topic.
-    pub fn is_outdated_already(&mut self, topic: &str, time: u64) -> bool {
-        self.send(topic);
-        self.is_outdated(topic, Some(time))
-    }
-
     /// A copy has come back. Returns whether the client has a newer message of its topic.
     pub(super) fn is_outdated(&mut self, topic: &str, time: Option<u64>) -> bool {
         self.under_way = self.under_way.saturating_sub(1);

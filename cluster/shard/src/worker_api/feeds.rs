@@ -42,9 +42,7 @@ pub struct Refusals {
     /// identity. The shards announce the filters of these queues. Messages for named clients match no filters, so all
     /// of them are refused.
     pub filled_by_one: BTreeSet<BrokerId>,
-    /// The brokers that have reached their total limit, whatever their policy is.
-    pub full_brokers: BTreeSet<BrokerId>,
-    /// Publishes for these shards. One of their replicas has reached the reserve of its disk.
+    /// Those for these shards. One of their replicas has reached the reserve of its disk.
     pub full_shards: BTreeSet<GroupId>,
     /// Those of `large_brokers` for these shards. One of their replicas is near the reserve of its disk.
     pub low_shards: BTreeSet<GroupId>,
@@ -56,11 +54,6 @@ impl Refusals {
     /// Whether the broker has no room for a publish in any queue.
     pub fn is_full_for_all(&self, broker: BrokerId) -> bool {
         self.brokers.contains(&broker) && !self.filled_by_one.contains(&broker)
-    }
-
-    /// Whether a message that needs no queue should stay out of the broker's queues in this shard.
-    pub fn lacks_room(&self, broker: BrokerId, shard: GroupId) -> bool {
-        self.full_brokers.contains(&broker) || self.lacks_disk(broker, shard)
     }
 
     /// Whether any disk lacks room for any broker's messages.
