@@ -106,7 +106,7 @@ impl Pressure {
         self.fills.get(&broker).copied().unwrap_or_default().fill
     }
 
-    /// What a command for `shard`, one of so many `shards`, says about the broker besides its [fill](Self::fill).
+    /// The broker's [`Total`] for a command to `shard`. `shards` is the number of all shards.
     pub(super) fn total(&self, broker: BrokerId, limits: BrokerQueueLimits, shard: GroupId, shards: usize) -> Total {
         let filled_by = self.fills.get(&broker).filter(|it| it.fill != BrokerFill::Room).and_then(|it| it.filled_by);
         let of_shard = |ceiling| ShardCeiling::new(ceiling, self.held_outside(broker, shard), shards);
@@ -115,7 +115,7 @@ impl Pressure {
         Total { ceiling: limits.ceiling.map(of_shard), filled_by, ceiling_of_others: raised.map(of_shard) }
     }
 
-    /// The brokers whose queues are full, and those in which one identity has used half of the limit.
+    /// Lists a broker if its queues are full, or if one identity has used half of its limit.
     pub(super) fn fills(&self) -> BTreeMap<BrokerId, Fullness> {
         self.fills.clone()
     }
@@ -160,8 +160,8 @@ impl Pressure {
         self.has_changed |= set(&mut self.refusals.filled_by_one, broker, refuses && fullness.filled_by.is_some());
     }
 
-    /// Against the others, an identity counts for only half of the limit. Against the ceiling it counts for at most the whole
-    /// limit, because one burst can take it far beyond that.
+    /// The identity that holds at least half of the limit, if the other identities still have room. Its overshoot beyond
+    /// the limit does not count towards the ceiling. Otherwise one burst could lock the others out.
     fn filled_by(&self, broker: BrokerId, held: QueueSize, limits: BrokerQueueLimits) -> Option<ShortOwner> {
         let half = QueueSize { messages: counted_part(limits.total.messages), bytes: counted_part(limits.total.bytes) };
         if !held.reaches(half) {

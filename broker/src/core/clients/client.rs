@@ -297,7 +297,7 @@ impl Client {
         Some(filter)
     }
 
-    /// What decides whether its tenant has room for another of its subscriptions.
+    /// The facts about this client that `Tenants::check_room` needs for a new subscription.
     pub fn as_subscriber(&self) -> Subscriber {
         Subscriber {
             tenant: self.tenant,

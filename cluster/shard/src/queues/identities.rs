@@ -1,4 +1,4 @@
-//! Counts queued messages by identity, so that one identity cannot use up its broker's limit.
+//! Counts the queued messages of each identity. Nodes use these counts to share a broker's queue limit fairly.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -45,7 +45,7 @@ impl IdentityUsage {
         let all = || self.0.range(owners.clone()).map(|((_, owner), size)| (*owner, *size));
         let by_bytes = all().max_by_key(|(_, size)| size.bytes);
         let by_messages = all().max_by_key(|(_, size)| size.messages);
-        // Where another identity is larger, these messages would otherwise count against the room of the others.
+        // Always report the identity that has filled the broker. Unreported messages count as those of other identities.
         let filling = filled_by.and_then(|owner| Some((owner, *self.0.get(&(broker, owner))?)));
         [by_bytes, by_messages, filling].into_iter().flatten().collect()
     }

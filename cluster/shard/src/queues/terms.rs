@@ -20,8 +20,8 @@ pub struct BrokerTerms {
     pub is_full: bool,
     /// The identity whose queues hold at least half of that limit, while all other queues together still have room.
     pub filled_by: Option<ShortOwner>,
-    /// The limits of each queue, if all queues of that identity must refuse publishes at once. Otherwise a queue begins to
-    /// refuse after its next message, which spares a large fleet of one identity from announcing all its filters.
+    /// Set to the limits of each queue when all queues of that identity must refuse publishes now. Without it, each queue
+    /// starts to refuse after its next message. That is cheaper, because a large fleet has many filters to announce.
     pub refuses_at_once: Option<QueueLimits>,
 }
 
