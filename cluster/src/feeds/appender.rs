@@ -178,11 +178,11 @@ impl Appender {
         let next = || {
             let State { streams, ended, .. } = &mut *self.state.lock();
             let (worker, stream) = streams.get_mut(&shard)?.iter_mut().find(|(_, stream)| stream.is_due())?;
-            // A command says whether a broker is full, and who has filled it. Both must come from the same reports.
-            let pressure = self.pressure.lock();
-            let terms = |broker| (host.limits(broker).each, pressure.fill(broker));
-            let total = |broker| pressure.total(broker, host.limits(broker), shard, self.config.shards.len());
-            Some((*worker, stream.next((at, ended), terms, total)?))
+            let room_of = |broker| {
+                let limits = host.limits(broker);
+                self.pressure.lock().room(broker, limits, shard, self.config.shards.len())
+            };
+            Some((*worker, stream.next((at, ended), room_of)?))
         };
         let mut has_proposed = false;
         while let Some((worker, (command, bytes))) = next() {

@@ -12,7 +12,9 @@ use rookery_base::clock::UnixMillis;
 use rookery_base::ids::{BrokerId, Incarnation, IncarnationNumber, NodeId, WorkerId};
 use rookery_base::limits::FORWARD_BATCH_BYTES;
 use rookery_shard::worker_api::Run;
-use rookery_shard::{Append, AppendHead, BrokerFill, Outcome, QueueLimits, Total};
+use rookery_shard::{Append, AppendHead, Outcome, Total};
+
+use super::pressure::BrokerRoom;
 
 /// Commands of one round that may be unanswered. Further batches wait, and share a command.
 const IN_FLIGHT: usize = 48;
@@ -117,8 +119,7 @@ impl AppendStream {
     pub(super) fn next(
         &mut self,
         (at, ended): (UnixMillis, &Ended),
-        terms: impl Fn(BrokerId) -> (QueueLimits, BrokerFill),
-        total: impl Fn(BrokerId) -> Total,
+        room_of: impl Fn(BrokerId) -> BrokerRoom,
     ) -> Option<(Proposed, Bytes)> {
         if !self.is_due() {
             return None;
@@ -136,9 +137,14 @@ impl AppendStream {
         let ((incarnation, worker), first) = (self.from, self.batches[from].numbers.start);
         let news = ended.last.iter().filter(|_| self.has_ended < ended.version);
         let news = news.map(|(node, number)| Incarnation { node: *node, number: *number }).collect();
-        let totals = runs.iter().map(|run| (run.broker, total(run.broker)));
+        let mut rooms = BTreeMap::new();
+        for run in &runs {
+            rooms.entry(run.broker).or_insert_with(|| room_of(run.broker));
+        }
+        let totals = rooms.iter().map(|(broker, room)| (*broker, room.total));
         let totals = totals.filter(|(_, total)| *total != Total::default()).collect();
-        let command = Append::join(&AppendHead { incarnation, worker, first, at, ended: news, totals }, &runs, terms);
+        let head = AppendHead { incarnation, worker, first, at, ended: news, totals };
+        let command = Append::join(&head, &runs, |broker| (rooms[&broker].each, rooms[&broker].fill));
         let end = self.batches[self.proposed - 1].numbers.end;
         Some((Proposed { round: self.round, end, has_ended: ended.version }, command))
     }

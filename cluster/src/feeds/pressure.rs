@@ -39,6 +39,15 @@ pub(super) struct Fullness {
     pub filled_by: Option<ShortOwner>,
 }
 
+/// What a command that queues messages tells its shard about a broker.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct BrokerRoom {
+    /// The limits of each queue.
+    pub each: QueueLimits,
+    pub fill: BrokerFill,
+    pub total: Total,
+}
+
 /// How full a disk is. That decides which brokers may still queue or retain messages on it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum DiskFill {
@@ -102,17 +111,24 @@ pub(super) struct Pressure {
 }
 
 impl Pressure {
-    pub(super) fn fill(&self, broker: BrokerId) -> BrokerFill {
+    fn fill(&self, broker: BrokerId) -> BrokerFill {
         self.fills.get(&broker).copied().unwrap_or_default().fill
     }
 
-    /// The broker's [`Total`] for a command to `shard`. `shards` is the number of all shards.
-    pub(super) fn total(&self, broker: BrokerId, limits: BrokerQueueLimits, shard: GroupId, shards: usize) -> Total {
+    /// The broker's room for a command to `shard`. `shards` is the number of all shards.
+    pub(super) fn room(
+        &self,
+        broker: BrokerId,
+        limits: BrokerQueueLimits,
+        shard: GroupId,
+        shards: usize,
+    ) -> BrokerRoom {
         let filled_by = self.fills.get(&broker).filter(|it| it.fill != BrokerFill::Room).and_then(|it| it.filled_by);
         let of_shard = |ceiling| ShardCeiling::new(ceiling, self.held_outside(broker, shard), shards);
         let overshoot = |owner| self.identities(broker).get(&owner).copied().unwrap_or_default() - limits.total;
         let raised = limits.ceiling.zip(filled_by).map(|(ceiling, owner)| ceiling + overshoot(owner));
-        Total { ceiling: limits.ceiling.map(of_shard), filled_by, ceiling_of_others: raised.map(of_shard) }
+        let total = Total { ceiling: limits.ceiling.map(of_shard), filled_by, ceiling_of_others: raised.map(of_shard) };
+        BrokerRoom { each: limits.each, fill: self.fill(broker), total }
     }
 
     /// Lists a broker if its queues are full, or if one identity has used half of its limit.
@@ -155,9 +171,9 @@ impl Pressure {
         });
         self.fills.remove(&broker);
         self.fills.extend((fullness != Fullness::default()).then_some((broker, fullness)));
-        let refuses = fullness.fill != BrokerFill::Room && limits.each.when_full == WhenFull::Refuse;
+        let is_full_for_all = fullness.fill != BrokerFill::Room && fullness.filled_by.is_none();
+        let refuses = is_full_for_all && limits.each.when_full == WhenFull::Refuse;
         self.has_changed |= set(&mut self.refusals.brokers, broker, refuses);
-        self.has_changed |= set(&mut self.refusals.filled_by_one, broker, refuses && fullness.filled_by.is_some());
     }
 
     /// The identity that holds at least half of the limit, if the other identities still have room. Its overshoot beyond
@@ -381,7 +397,7 @@ mod tests {
             pressure.on_usage(GroupId(shard), (vec![(broker, usage)], false), |_| limits);
         }
         let is_filled = pressure.fills().get(&broker).is_some_and(|it| it.filled_by == Some(ANONYMOUS.into()));
-        (is_filled, pressure.refusals.is_full_for_all(broker))
+        (is_filled, pressure.refusals.brokers.contains(&broker))
     }
 
     #[test]

@@ -14,7 +14,7 @@ use rookery_shard::{
 
 use super::appends::{Answered, AppendStream, Ended, Proposed};
 use super::following::{Following, OutOfOrder};
-use super::pressure::{DiskFill, Disks};
+use super::pressure::{BrokerRoom, DiskFill, Disks};
 use super::readers::{Readers, message_replies};
 use super::wire::{Reply, Request};
 
@@ -47,7 +47,8 @@ fn publishes(command: &[u8]) -> (u64, String) {
 }
 
 fn next(stream: &mut AppendStream) -> (Proposed, Bytes) {
-    stream.next((UnixMillis(1), &Ended::default()), |_| (LIMITS, BrokerFill::Room), |_| <_>::default()).unwrap()
+    let room = BrokerRoom { each: LIMITS, fill: BrokerFill::Room, total: <_>::default() };
+    stream.next((UnixMillis(1), &Ended::default()), |_| room).unwrap()
 }
 
 fn appended(next: u64) -> Outcome {

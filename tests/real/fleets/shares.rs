@@ -45,24 +45,54 @@ async fn anonymous_queues_do_not_stop_the_messages_of_a_user() {
 
 #[tokio::test]
 #[ignore = "cluster: starts real nodes"]
-async fn a_burst_for_anonymous_queues_drops_no_message_of_a_user() {
+async fn new_anonymous_queues_do_not_get_past_the_limit() {
     let cluster = three().await;
-    admin(&cluster, "user create ann --password pw").await;
-    broker(&cluster, "update", "--set queued_messages=2000 --set queue_messages=10000").await;
+    broker(&cluster, "update", "--set queued_messages=16 --set queue_full=refuse").await;
     broker(&cluster, "anonymous", "--subscribe guests/# --publish guests/#").await;
+    let (mut sender, mut queues) = (log_in(&cluster, 1, "sender").await.expect("is anonymous"), 0);
+    let is_refused = async || {
+        queues += 1;
+        let topic = format!("guests/{queues}");
+        let mut hoarder = session(&cluster, &format!("hoarder-{queues}")).await.expect("connects");
+        assert!(may_subscribe(&mut hoarder, &topic).await);
+        hoarder.disconnect().await.expect("leaves");
+        sender.publish(&topic, "x", QoS::AtLeastOnce, false).await.is_err()
+    };
+    until("a new queue refuses its first message", is_refused).await.expect("the broker has a limit");
+    assert!(queues > 16, "{queues}");
+}
+
+#[tokio::test]
+#[ignore = "cluster: starts real nodes"]
+async fn a_burst_for_anonymous_queues_drops_no_message_of_a_user() {
+    a_user_keeps_its_messages_in_a_burst(&*three().await).await;
+}
+
+#[tokio::test]
+#[ignore = "cluster: starts real nodes"]
+async fn a_burst_beyond_the_ceiling_drops_no_message_of_a_user() {
+    let cluster = three().await;
+    json_of(&cluster, "ceiling set queued_messages=4000 --namespace demo").await;
+    a_user_keeps_its_messages_in_a_burst(&cluster).await;
+}
+
+async fn a_user_keeps_its_messages_in_a_burst(cluster: &Cluster) {
+    admin(cluster, "user create ann --password pw").await;
+    broker(cluster, "update", "--set queued_messages=2000 --set queue_messages=4000").await;
+    broker(cluster, "anonymous", "--subscribe guests/# --publish guests/#").await;
     let hoarders = Vec::from_iter((0..50).map(|n| format!("hoarder-{n}")));
     for (who, filter) in hoarders.iter().map(|who| (who.as_str(), "guests/#")).chain([("device ann pw", "commands")]) {
-        let mut client = session(&cluster, who).await.expect("connects");
+        let mut client = session(cluster, who).await.expect("connects");
         assert!(may_subscribe(&mut client, filter).await);
         client.disconnect().await.expect("leaves");
     }
-    let mut ann = log_in(&cluster, 1, "sender ann pw").await.expect("is a user");
+    let mut ann = log_in(cluster, 1, "sender ann pw").await.expect("is a user");
     let commands = Vec::from_iter((0..400).map(|n| n.to_string()));
     for command in &commands {
         ann.publish("guests/1", "x", QoS::AtLeastOnce, false).await.expect("is taken");
         ann.publish("commands", command.clone(), QoS::AtLeastOnce, false).await.expect("is taken");
     }
-    let mut device = session(&cluster, "device ann pw").await.expect("resumes");
+    let mut device = session(cluster, "device ann pw").await.expect("resumes");
     // If the last commands were dropped, this one comes in their place.
     ann.publish("commands", "end", QoS::AtLeastOnce, false).await.expect("is taken");
     for command in commands {

@@ -88,7 +88,7 @@ impl Core {
         let lacks_disk = refusals.any_disk() && plan.shards().iter().any(|route| self.lacks_disk(origin, *route));
         let reasons = [
             (plan.matches.full_queues.iter().any(|route| !self.is_slow_queue(*route)), QUEUE_FULL),
-            (refusals.is_full_for_all(tenant.broker()), BROKER_FULL),
+            (refusals.brokers.contains(&tenant.broker()), BROKER_FULL),
             (lacks_disk && !self.frees_disk(tenant.broker(), message), DISK_FULL),
         ];
         reasons.into_iter().find(|(holds, _)| *holds).map_or(Ok(()), |(_, why)| Err(Obstacle::Refused(why)))

@@ -20,6 +20,11 @@ impl From<Owner> for ShortOwner {
     }
 }
 
+/// Whether a queue of `identity` has room in a full broker, because another identity has filled it.
+pub(super) fn is_filled_by_another(filled_by: Option<ShortOwner>, identity: Option<ShortOwner>) -> bool {
+    filled_by.is_some() && filled_by != identity
+}
+
 /// The identities whose queues hold the most bytes and the most messages of a broker, and the one that has filled the
 /// broker. Usually they are the same one.
 pub type LargestIdentities = BTreeMap<ShortOwner, QueueSize>;

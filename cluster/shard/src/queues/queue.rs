@@ -13,7 +13,7 @@ use super::attempts::Attempts;
 use super::ceiling::Excess;
 use super::extras::{Drops, QueueExtras};
 use super::filters::Demand;
-use super::identities::ShortOwner;
+use super::identities::{ShortOwner, is_filled_by_another};
 use super::queue_limits::{Admission, Arrival, Bound, BrokerFill, QueueLimits, QueueSize, WhenFull};
 use super::queued::QueuedMessage;
 use super::terms::BrokerTerms;
@@ -310,7 +310,7 @@ impl Queue {
     /// Whether publishes for it must be refused, or links must wait for its client.
     pub(crate) fn is_full(&self, limits: QueueLimits, terms: BrokerTerms) -> bool {
         let (own, _) = self.limits(limits, BrokerFill::Room);
-        let is_large = self.size.reaches(SERVED_RESERVE) && !terms.has_room_for(self.identity);
+        let is_large = self.size.reaches(SERVED_RESERVE) && !is_filled_by_another(terms.filled_by, self.identity);
         let lacks_broker_room = terms.is_full && (is_large || self.excess().is_some_and(|it| it.is_exhausted));
         // If one identity has filled the broker, workers still accept publishes. So all its queues count as full.
         let has_filled_broker = terms.is_full && terms.filled_by.is_some() && terms.filled_by == self.identity;

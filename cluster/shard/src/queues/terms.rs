@@ -25,13 +25,6 @@ pub struct BrokerTerms {
     pub refuses_at_once: Option<QueueLimits>,
 }
 
-impl BrokerTerms {
-    /// Whether a queue of `identity` has room even if the broker is full.
-    pub(crate) fn has_room_for(self, identity: Option<ShortOwner>) -> bool {
-        self.filled_by.is_some() && self.filled_by != identity
-    }
-}
-
 /// The limits of one session's queue. `None`: that of its broker applies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionTerms {

@@ -36,12 +36,9 @@ pub enum FeedEvent {
 /// The publishes that must not be queued or retained.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Refusals {
-    /// All publishes for queues of these brokers, which have reached their total limit.
+    /// All publishes for queues of these brokers, which have reached their total limit. A broker that one identity has
+    /// filled is not listed. The shards announce the filters of that identity's queues instead.
     pub brokers: BTreeSet<BrokerId>,
-    /// Those of `brokers` that one identity has filled. A publish is refused only if it would go to a queue of that
-    /// identity. The shards announce the filters of these queues. Messages for named clients match no filters, so all
-    /// of them are refused.
-    pub filled_by_one: BTreeSet<BrokerId>,
     /// Those for these shards. One of their replicas has reached the reserve of its disk.
     pub full_shards: BTreeSet<GroupId>,
     /// Those of `large_brokers` for these shards. One of their replicas is near the reserve of its disk.
@@ -51,11 +48,6 @@ pub struct Refusals {
 }
 
 impl Refusals {
-    /// Whether the broker has no room for a publish in any queue.
-    pub fn is_full_for_all(&self, broker: BrokerId) -> bool {
-        self.brokers.contains(&broker) && !self.filled_by_one.contains(&broker)
-    }
-
     /// Whether any disk lacks room for any broker's messages.
     pub fn any_disk(&self) -> bool {
         !self.full_shards.is_empty() || !self.large_brokers.is_empty()
