@@ -7,6 +7,7 @@
 
 mod mem;
 mod paced;
+mod room;
 mod system;
 
 use std::io;
@@ -15,6 +16,7 @@ use std::sync::Arc;
 
 pub use mem::MemDisk;
 pub use paced::PacedDisk;
+pub use room::{DiskRoom, LogAllowance, SPARE_SEGMENTS};
 pub use system::{SystemDisk, free_bytes};
 
 /// A file system, or a model of one.

@@ -198,7 +198,7 @@ pub const BROKER_NOTE_BYTES: u64 = 1 << 30;
 /// for each queue, so this allows a thousand broadcasts to 100,000 absent clients.
 pub const QUEUED_BYTES: u64 = 16 << 30;
 /// Free bytes of a disk that queues, retained messages and ingests leave; at most a quarter of the disk. They are for the
-/// messages in flight, for acknowledgements and claims, and for rewriting files.
+/// [log of the shards](crate::disk::LogAllowance), for sessions, and for rewriting files.
 pub const DISK_RESERVE_BYTES: u64 = 1 << 30;
 
 /// That reserve for a disk of `size` bytes.

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
+use rookery_base::disk::DiskRoom;
 use rookery_base::ids::{AccountId, BrokerId};
 use rookery_base::quota::{Holder, reserve};
 use rookery_shard::footprint::Stored;
@@ -27,7 +28,7 @@ use self::shares::Shares;
 use self::stored::StoredShares;
 use self::unauthenticated::Unauthenticated;
 pub(crate) use self::worker::WorkerBudget;
-use crate::core::MemoryBudget;
+use crate::core::{Lacking, MemoryBudget};
 use crate::identities::ByIdentity;
 
 /// What a connection over TCP takes before anything is read, bytes.
@@ -117,7 +118,22 @@ impl Budgets {
 
     /// Whether this node's replicas may store more for `broker`.
     pub fn has_room_for_sessions(&self, broker: BrokerId) -> bool {
-        self.stored.lock().has_room(broker, None, 1)
+        self.stored.lock().check(broker, None, 1).is_ok()
+    }
+
+    /// The node has measured its disk, which must hold what the replicas store.
+    pub fn set_disk_room(&self, room: DiskRoom) {
+        self.stored.lock().disk = room;
+    }
+
+    /// What this node's replicas store for all brokers, bytes.
+    pub fn stored_bytes(&self) -> u64 {
+        self.stored.lock().total()
+    }
+
+    /// The brokers for which they store 1 MiB or more, with their bytes.
+    pub fn storing_most(&self) -> Vec<(BrokerId, usize)> {
+        self.stored.lock().large()
     }
 
     /// How full the budgets for unauthenticated connections, for clients and for sessions are.
@@ -163,7 +179,7 @@ impl MemoryBudget for Budgets {
         self.shares.lock().has_room_to_keep(Payer::Broker(broker), more + reserve(own))
     }
 
-    fn has_room_to_store(&self, broker: BrokerId, owner: Option<Owner>, more: usize) -> bool {
-        self.stored.lock().has_room(broker, owner, more)
+    fn check_storing(&self, broker: BrokerId, owner: Option<Owner>, more: usize) -> Result<(), Lacking> {
+        self.stored.lock().check(broker, owner, more)
     }
 }

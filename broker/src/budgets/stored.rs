@@ -1,5 +1,6 @@
-//! Shares the memory of a node's replicas between brokers, and each broker's share between its identities.
+//! Shares the memory and the disk space of a node's replicas between brokers, and each broker's share between its identities.
 
+use rookery_base::disk::DiskRoom;
 use rookery_base::ids::BrokerId;
 use rookery_base::quota::reserve;
 use rookery_shard::footprint::Stored;
@@ -7,6 +8,7 @@ use rookery_shard::worker_api::Owner;
 
 use super::shares::{Holders, Shares};
 use super::{Fill, Payer};
+use crate::core::Lacking;
 use crate::identities::ByIdentity;
 
 #[derive(Debug)]
@@ -14,11 +16,12 @@ pub(super) struct StoredShares {
     brokers: Shares,
     /// All bytes of a broker in a replica count for its largest identity there.
     identities: ByIdentity,
+    pub disk: DiskRoom,
 }
 
 impl StoredShares {
     pub fn new(most: usize, holders: Holders) -> Self {
-        Self { brokers: Shares::new(most, holders), identities: ByIdentity::default() }
+        Self { brokers: Shares::new(most, holders), identities: ByIdentity::default(), disk: DiskRoom::UNKNOWN }
     }
 
     pub fn book(&mut self, broker: BrokerId, before: Stored, now: Stored) {
@@ -27,17 +30,34 @@ impl StoredShares {
         before.largest.into_iter().for_each(|owner| self.identities.book(broker, owner, before.bytes, 0));
     }
 
-    /// Whether a session of `owner` may store `more` bytes.
-    pub fn has_room(&self, broker: BrokerId, owner: Option<Owner>, more: usize) -> bool {
-        let payer = Payer::Broker(broker);
+    pub fn total(&self) -> u64 {
+        self.brokers.total() as u64
+    }
+
+    pub fn large(&self) -> Vec<(BrokerId, usize)> {
+        self.brokers.large()
+    }
+
+    /// Checks that a session of `owner` may store `more` bytes.
+    pub fn check(&self, broker: BrokerId, owner: Option<Owner>, more: usize) -> Result<(), Lacking> {
+        let (payer, more) = (Payer::Broker(broker), more + self.left_to_others(broker, owner));
+        if !self.brokers.has_room_to_store(payer, more) {
+            return Err(Lacking::Memory);
+        }
+        let fits = self.disk.holds(self.total() + more as u64, (self.brokers.held(payer) + more) as u64);
+        if fits { Ok(()) } else { Err(Lacking::Disk) }
+    }
+
+    /// What `owner` must leave to the broker's other identities.
+    fn left_to_others(&self, broker: BrokerId, owner: Option<Owner>) -> usize {
         let is_largest = owner.is_some() && owner == self.identities.largest(broker);
-        self.brokers.has_room_to_store(payer, more + if is_largest { reserve(self.brokers.held(payer)) } else { 0 })
+        if is_largest { reserve(self.brokers.held(Payer::Broker(broker))) } else { 0 }
     }
 
     /// The budget is exhausted as soon as one identity is refused.
     pub fn fill(&self) -> Fill {
         self.brokers.fill("session", |_, payer, more| match payer {
-            Payer::Broker(broker) => self.has_room(broker, self.identities.largest(broker), more),
+            Payer::Broker(broker) => self.check(broker, self.identities.largest(broker), more) != Err(Lacking::Memory),
             Payer::Account(_) | Payer::Cluster => true,
         })
     }

@@ -29,10 +29,6 @@ const NOT_STORED: Ending =
     Ending::with(ReasonCode::IMPLEMENTATION_SPECIFIC, "the session's shard did not store the subscription");
 const SHARD_FULL: Ending =
     Ending::with(ReasonCode::QUOTA_EXCEEDED, "the broker has reached its limit of stored subscriptions");
-const NO_SESSION_MEMORY: Ending = Ending::with(
-    ReasonCode::QUOTA_EXCEEDED,
-    "the broker's sessions have used up their share of this node's limits.session_mib",
-);
 const TOO_MANY_CONNECTIONS: Ending =
     Ending::with(ReasonCode::QUOTA_EXCEEDED, "the broker has reached its limit of connections on this node");
 const WILL_DROPPED: Ending = Ending::with(
@@ -155,8 +151,11 @@ impl Core {
         }
         // The connection is counted before its claim, which ends the client's connection at any node.
         let for_will = more_for_will(&self.clients, &admitted, will_bytes);
+        let in_shard = if for_will == 0 { 0 } else { footprint::of_connected_will(will_bytes) };
         let refusal = if !self.tenants.may_keep(broker, ownership.owner, for_will) {
             Some(NO_MEMORY)
+        } else if let Some(ending) = self.refusal_to_store(&admitted, in_shard) {
+            Some(ending)
         } else if !self.tenants.take_connection(&admitted) {
             Some(TOO_MANY_CONNECTIONS)
         } else {
@@ -241,7 +240,8 @@ impl Core {
         }
         let Some(admitted) = self.clients.claiming(key) else { return false };
         // Other clients may have taken the memory since the CONNECT was checked.
-        let for_session = if grant.is_some_and(|grant| !grant.present) { of_session(&admitted.client) } else { 0 };
+        let is_new_session = grant.is_some_and(|grant| !grant.present);
+        let for_session = if is_new_session { of_session(&admitted.client) } else { 0 };
         let will_bytes = self.clients.claimed_will_bytes(key);
         let more = for_session + more_for_will(&self.clients, admitted, will_bytes);
         // The token may have been revoked since it was checked (P2). The reason code from `admits` is for DISCONNECT
@@ -252,8 +252,8 @@ impl Core {
             Some(CUT_OFF)
         } else if !self.tenants.may_keep(admitted.broker, admitted.ownership.owner, more) {
             Some(NO_MEMORY)
-        } else if !self.may_store_session(admitted, grant, will_bytes) {
-            Some(NO_SESSION_MEMORY)
+        } else if is_new_session {
+            self.refusal_to_store(admitted, footprint::of_session(&admitted.client))
         } else {
             None
         };
@@ -289,12 +289,10 @@ impl Core {
         true
     }
 
-    /// Whether the shards have room for what the connection may leave there: a new session, or a large will.
-    fn may_store_session(&self, admitted: &Admitted, grant: Option<SessionGrant>, will_bytes: usize) -> bool {
-        let Some(grant) = grant else { return true };
-        let session = if grant.present { 0 } else { footprint::of_session(&admitted.client) };
-        let will = if of_will(will_bytes) == 0 { 0 } else { footprint::of_will(will_bytes) };
-        session + will == 0 || self.tenants.may_store(admitted.broker, admitted.ownership.owner, session + will)
+    /// `None` if the shards have room for `more` bytes of this client.
+    fn refusal_to_store(&self, admitted: &Admitted, more: usize) -> Option<Ending> {
+        let lacking = self.tenants.check_storing(admitted.broker, admitted.ownership.owner, more).err()?;
+        Some(Ending::with(ReasonCode::QUOTA_EXCEEDED, lacking.text()))
     }
 
     fn claim_refused(&mut self, nonce: Nonce, why: ClaimRefusal, out: &mut Vec<Effect>) {

@@ -1,5 +1,5 @@
-//! Estimates the memory that a replica needs for what outlives connections, in bytes. Nodes refuse new state by these
-//! figures. No replica decides anything by them, so releases may differ.
+//! Estimates the memory that a replica needs for sessions and wills, in bytes. Nodes refuse new state by these figures.
+//! No replica decides anything by them, so releases may differ.
 
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
@@ -20,6 +20,8 @@ const WILDCARD_BYTES: usize = 32;
 const MEMBER_BYTES: usize = 1 << 10;
 /// The entry and the timer of a will.
 const WILL_BYTES: usize = 256;
+/// While its client is connected, a will up to this size is covered by the limit of connections.
+pub const SMALL_WILL_BYTES: usize = 1 << 10;
 
 /// A session without filters.
 pub fn of_session(client: &str) -> usize {
@@ -45,6 +47,11 @@ pub fn of_note(bytes: u64) -> usize {
 /// A will of this size whose connection has ended.
 pub fn of_will(bytes: usize) -> usize {
     WILL_BYTES + COPIES * bytes
+}
+
+/// A will of this size whose client is connected.
+pub fn of_connected_will(bytes: usize) -> usize {
+    if bytes > SMALL_WILL_BYTES { of_will(bytes) } else { 0 }
 }
 
 /// What one replica holds for a broker.

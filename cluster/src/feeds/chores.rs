@@ -66,7 +66,7 @@ pub(super) async fn run(feeds: Feeds) {
     let mut running: FuturesUnordered<BoxFuture<'static, Done>> = FuturesUnordered::new();
     let (mut commands, mut disk, mut looks_at_disk) = (None, DiskFill::Room, false);
     let mut retained_written = config.host.retained_written();
-    let mut last_written = 0;
+    let mut last_written = (0, 0);
     let mut pause = Box::pin(sleep(Duration::ZERO));
     loop {
         tokio::select! {
@@ -91,11 +91,11 @@ pub(super) async fn run(feeds: Feeds) {
                 replicas.iter().for_each(|(_, it)| it.pins.lock().drop_abandoned(config.clock.now()));
                 let applied = replicas.iter().map(|(_, it)| it.read(|state| state.queue_commands())).reduce(u64::wrapping_add);
                 let is_busy = std::mem::replace(&mut commands, applied) != applied;
-                let written = *retained_written.borrow();
-                let has_retained = std::mem::replace(&mut last_written, written) != written;
-                config.weigh_retained(&feeds.0.pressure, &[disk]);
+                let written = (*retained_written.borrow(), config.host.log_bytes());
+                let has_written = std::mem::replace(&mut last_written, written) != written;
+                config.weigh_unqueued(&feeds.0.pressure, &[disk]);
                 config.sources.set_lag(&config.shards, config.host.lag());
-                if (is_busy || has_retained || disk != DiskFill::Room) && !std::mem::replace(&mut looks_at_disk, true) {
+                if (is_busy || has_written || disk != DiskFill::Room) && !std::mem::replace(&mut looks_at_disk, true) {
                     running.push(look_at_disk(config.clone()).boxed());
                 }
                 for (shard, replica) in replicas.into_iter().filter(|(shard, _)| config.consensus.status(*shard).leads) {
@@ -118,7 +118,7 @@ pub(super) async fn run(feeds: Feeds) {
 }
 
 async fn look_at_disk(config: Arc<FeedsConfig>) -> Done {
-    Done::Disk(spawn_blocking(move || config.host.disk_fill()).await.unwrap_or_default())
+    Done::Disk(spawn_blocking(move || config.host.measure_disk()).await.unwrap_or_default())
 }
 
 fn log_disk(fill: DiskFill) {

@@ -318,7 +318,7 @@ impl Link {
             Reply::Confirmed(jobs) => self.state.lock().following.consumers.on_confirmed(jobs),
             Reply::Disk(replicas) => return self.take(Reply::Disks(Disks { replicas, others: DiskFill::Room })),
             Reply::Disks(disks) => {
-                config.weigh_retained(&self.pressure, &[disks.replicas, disks.others]);
+                config.weigh_unqueued(&self.pressure, &[disks.replicas, disks.others]);
                 config.press(&self.pressure, |it| it.on_disks(shard, disks));
             }
             Reply::Usage { changes, is_whole } => return self.take(super::usage::detailed(changes, is_whole)),

@@ -83,10 +83,12 @@ pub trait FeedsHost: Send + Sync + 'static {
     fn stamp(&self) -> UnixMillis;
     /// See [`Store::lag`](rookery_storage::retained::store::Store::lag).
     fn lag(&self) -> Lag;
-    /// How full the disk is. Blocks.
-    fn disk_fill(&self) -> DiskFill;
-    /// The bytes that each broker's retained messages take on disk.
-    fn retained_bytes(&self) -> BTreeMap<BrokerId, u64>;
+    /// How full the disk is. The node admits sessions by the same measurement. Blocks.
+    fn measure_disk(&self) -> DiskFill;
+    /// The size of the log of this node's shards.
+    fn log_bytes(&self) -> u64;
+    /// The bytes that each broker's retained messages and sessions take on disk.
+    fn unqueued_bytes(&self) -> BTreeMap<BrokerId, u64>;
     /// See [`Store::written`](rookery_storage::retained::store::Store::written).
     fn retained_written(&self) -> watch::Receiver<u64>;
     /// Those of these sessions of a shard that have ended. `None` if no replica answers.
@@ -137,10 +139,10 @@ impl FeedsConfig {
 
     /// While a disk is low, retained messages count in the choice of the brokers that are refused. `reported` is
     /// the state of disks that `pressure` may not know yet.
-    fn weigh_retained(&self, pressure: &Mutex<Pressure>, reported: &[DiskFill]) {
+    fn weigh_unqueued(&self, pressure: &Mutex<Pressure>, reported: &[DiskFill]) {
         if reported.contains(&DiskFill::Low) || pressure.lock().is_any_disk_low() {
-            let retained = self.host.retained_bytes();
-            self.press(pressure, |it| it.on_retained(retained));
+            let unqueued = self.host.unqueued_bytes();
+            self.press(pressure, |it| it.on_unqueued(unqueued));
         }
     }
 
@@ -271,15 +273,15 @@ impl Feeds {
         self.0.pressure.lock().own_disk()
     }
 
-    /// The queued and retained bytes of each broker that has any.
+    /// The bytes of each broker's queues, retained messages and sessions.
     pub fn stored_bytes(&self) -> BTreeMap<BrokerId, u64> {
-        let retained = self.0.config.host.retained_bytes();
-        self.0.pressure.lock().stored_bytes(retained)
+        let unqueued = self.0.config.host.unqueued_bytes();
+        self.0.pressure.lock().stored_bytes(unqueued)
     }
 
     fn set_disk_fill(&self, fill: DiskFill) {
         let Inner { config, links, pressure, .. } = &*self.0;
-        config.weigh_retained(pressure, &[fill]);
+        config.weigh_unqueued(pressure, &[fill]);
         config.press(pressure, |it| it.on_own_disk(fill));
         for (shard, link) in links {
             link.set_disk_fill(Disks::of_node(fill, config.sources.replica(*shard).is_some(), config.meta.level()));

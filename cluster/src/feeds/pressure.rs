@@ -104,8 +104,8 @@ pub(super) struct Pressure {
     usage: BTreeMap<BrokerId, BTreeMap<GroupId, BrokerUsage>>,
     /// Only brokers for which it is not the default.
     fills: BTreeMap<BrokerId, Fullness>,
-    /// The bytes of each broker's retained messages. Kept up to date only while a disk is low.
-    retained: BTreeMap<BrokerId, u64>,
+    /// The bytes of each broker's retained messages and sessions. Kept up to date only while a disk is low.
+    unqueued: BTreeMap<BrokerId, u64>,
     refusals: Refusals,
     has_changed: bool,
 }
@@ -210,19 +210,19 @@ impl Pressure {
         others.fold(QueueSize::default(), |all, (_, one)| all + one.size)
     }
 
-    /// The queued bytes of each broker, added to its `retained` ones.
-    pub(super) fn stored_bytes(&self, mut retained: BTreeMap<BrokerId, u64>) -> BTreeMap<BrokerId, u64> {
+    /// The queued bytes of each broker, added to its `unqueued` ones.
+    pub(super) fn stored_bytes(&self, mut unqueued: BTreeMap<BrokerId, u64>) -> BTreeMap<BrokerId, u64> {
         for broker in self.usage.keys() {
-            *retained.entry(*broker).or_default() += self.held(*broker).unwrap_or_default().bytes;
+            *unqueued.entry(*broker).or_default() += self.held(*broker).unwrap_or_default().bytes;
         }
-        retained
+        unqueued
     }
 
-    /// A broker is large if its queued and retained bytes are at least the average of the brokers with messages.
+    /// A broker is large if it stores at least the average of the brokers that store anything.
     fn find_large_brokers(&mut self) {
         let mut large = BTreeSet::new();
         if self.is_any_disk_low() {
-            let held = self.stored_bytes(self.retained.clone());
+            let held = self.stored_bytes(self.unqueued.clone());
             let average = held.values().sum::<u64>() / held.len().max(1) as u64;
             large
                 .extend(held.into_iter().filter(|(_, bytes)| *bytes >= average.max(SMALL_BROKER_BYTES)).map(|it| it.0));
@@ -275,9 +275,9 @@ impl Pressure {
         !self.refusals.low_shards.is_empty()
     }
 
-    /// Takes the bytes of each broker's retained messages.
-    pub(super) fn on_retained(&mut self, retained: BTreeMap<BrokerId, u64>) {
-        self.retained = retained;
+    /// Takes the bytes of each broker's retained messages and sessions.
+    pub(super) fn on_unqueued(&mut self, unqueued: BTreeMap<BrokerId, u64>) {
+        self.unqueued = unqueued;
         self.find_large_brokers();
     }
 
@@ -342,7 +342,7 @@ mod tests {
         holds(&mut pressure, 1, 30 * MIB);
         holds(&mut pressure, 2, 20 * MIB);
         pressure.on_own_disk(DiskFill::Low);
-        pressure.on_retained([(BrokerId(2), 30 * MIB), (BrokerId(3), 60 * MIB)].into());
+        pressure.on_unqueued([(BrokerId(2), 30 * MIB), (BrokerId(3), 60 * MIB)].into());
         let cannot_retain = (1..=4).filter(|broker| pressure.refusals.lacks_any_disk(BrokerId(*broker)));
         assert_eq!(Vec::from_iter(cannot_retain), [2, 3]);
         assert_eq!((refused(&pressure), pressure.shards_without_room()), (vec![], 0), "the shard is on other disks");

@@ -62,7 +62,7 @@ fn has_memory(budgets: &Budgets, broker: BrokerId, action: &NoteAction) -> bool 
         // The others end something, or record what a connection has done.
         _ => true,
     };
-    is_admitted || budgets.has_room_to_store(broker, None, footprint::of_note(bytes))
+    is_admitted || budgets.check_storing(broker, None, footprint::of_note(bytes)).is_ok()
 }
 
 impl Hubs {

@@ -9,6 +9,7 @@ mod seeded;
 mod servers;
 mod shares;
 mod sizes;
+mod small_disk;
 mod users;
 
 use rookery_broker::mqtt::codec::{QoS, Will};

@@ -8,8 +8,7 @@ use std::task::{Poll, Waker};
 
 use parking_lot::Mutex;
 use rookery_base::clock::SharedClock;
-use rookery_base::disk::PacedDisk;
-use rookery_base::disk::SharedDisk;
+use rookery_base::disk::{LogAllowance, PacedDisk, SharedDisk};
 use rookery_base::ids::{CellId, GroupId, IncarnationNumber};
 use rookery_base::rng::SystemRng;
 use rookery_base::threads::Threads;
@@ -155,6 +154,7 @@ impl Host for SimulatedHost {
             is_saturated: Arc::default(),
             metadata,
             shards,
+            allowance: LogAllowance::on_disk(u64::MAX),
             retained,
             home_retained: Mutex::default(),
             homes: (data.join("homes"), settings),

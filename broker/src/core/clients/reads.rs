@@ -25,6 +25,8 @@ struct Read {
     asked: bool,
     /// Whether the client has subscribed again since. The page on its way is of no use then.
     restarted: bool,
+    /// Whether its next page waits for room on a disk. Such reads come after all others.
+    lacks_disk: bool,
     /// How many entries [`Reads::seen`] had when the client subscribed. The client gets these messages again.
     seen_before: usize,
 }
@@ -41,12 +43,19 @@ pub struct Reads {
 impl Reads {
     fn begin(&mut self, filter: &Arc<str>, seen_before: usize) {
         let next = self.next.made();
-        let read = Read { filter: filter.clone(), after: None, asked: false, restarted: false, seen_before };
+        let read = Read {
+            filter: filter.clone(),
+            after: None,
+            asked: false,
+            restarted: false,
+            lacks_disk: false,
+            seen_before,
+        };
         if let Some(first) = next.front_mut().filter(|first| first.asked && first.filter == *filter) {
             *first = Read { asked: true, restarted: true, ..read };
         } else {
             next.retain(|read| read.filter != *filter);
-            next.push_back(read);
+            next.insert(next.partition_point(|read| !read.lacks_disk), read);
         }
     }
 }
@@ -87,12 +96,12 @@ impl Client {
 
     /// Whether a page must be requested.
     pub fn lacks_page(&self) -> bool {
-        self.reads.next.front().is_some_and(|read| !read.asked)
+        self.reads.next.front().is_some_and(|read| !read.asked && !read.lacks_disk)
     }
 
     /// Returns the filter and the start of the next page, which the caller requests.
     pub fn ask_page(&mut self) -> Option<(Arc<str>, Option<Cursor>)> {
-        let read = self.reads.next.existing()?.front_mut().filter(|read| !read.asked)?;
+        let read = self.reads.next.existing()?.front_mut().filter(|read| !read.asked && !read.lacks_disk)?;
         read.asked = true;
         Some((read.filter.clone(), read.after.clone()))
     }
@@ -111,6 +120,20 @@ impl Client {
             read.asked = false;
             read.restarted = false;
         }
+    }
+
+    /// The last page was not delivered, and waits for room on a disk. The reads of other subscriptions go on.
+    pub fn put_off_read(&mut self) {
+        if let Some(next) = self.reads.next.existing()
+            && let Some(read) = next.pop_front()
+        {
+            next.push_back(Read { asked: false, lacks_disk: true, ..read });
+        }
+    }
+
+    /// The disks have room again.
+    pub fn resume_reads(&mut self) {
+        self.reads.next.existing().into_iter().flatten().for_each(|read| read.lacks_disk = false);
     }
 
     /// Whether the client already got this message of the current page, as a new publish.

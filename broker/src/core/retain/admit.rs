@@ -1,10 +1,9 @@
-//! Lets large pages of retained messages wait in the store until the node has memory for them, and the disks have room (P12).
+//! Lets pages of retained messages wait in the store until the node has memory for them, and the disks have room (P12).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rookery_base::ids::BrokerId;
 use rookery_base::limits::FORWARD_WINDOW_BYTES;
-use rookery_shard::worker_api::Refusals;
 use rookery_storage::retained::Page;
 
 use super::read::decoded;
@@ -20,8 +19,10 @@ const UNCOMMITTED_BYTES: usize = FORWARD_WINDOW_BYTES;
 pub(super) struct PageAdmission {
     /// The large pages on their way into queues, with their bytes.
     uncommitted: BTreeMap<ConnKey, (BrokerId, usize)>,
-    /// Connections that wait for the commit of those pages, or for room on a disk.
+    /// Connections that wait for the commit of those pages.
     behind_commits: WaitList,
+    /// Connections with reads that wait for room on a disk.
+    without_disk: BTreeSet<ConnKey>,
     /// Connections that wait for room in the node's pool.
     without_room: WaitList,
 }
@@ -40,11 +41,7 @@ fn bytes_if_large(page: &Page) -> Option<usize> {
     (bytes > LARGE_BYTES).then_some(bytes)
 }
 
-fn room_to_queue(uncommitted: &BTreeMap<ConnKey, (BrokerId, usize)>, refusals: &Refusals, broker: BrokerId) -> usize {
-    // Otherwise subscribers alone could use up the reserve of a disk.
-    if refusals.lacks_any_disk(broker) {
-        return 0;
-    }
+fn room_to_queue(uncommitted: &BTreeMap<ConnKey, (BrokerId, usize)>, broker: BrokerId) -> usize {
     let own = uncommitted.values().filter(|(of, _)| *of == broker);
     UNCOMMITTED_BYTES.saturating_sub(own.map(|(_, bytes)| bytes).sum())
 }
@@ -52,22 +49,37 @@ fn room_to_queue(uncommitted: &BTreeMap<ConnKey, (BrokerId, usize)>, refusals: &
 impl Core {
     /// Whether the client gets the page now. If not, the page is read again when its turn has come.
     pub(super) fn admit_page(&mut self, key: ConnKey, filter: &str, page: &Page) -> bool {
-        let Some((bytes, client)) = bytes_if_large(page).zip(self.clients.served(key)) else { return true };
+        let Some(client) = self.clients.served(key).filter(|_| !page.found.is_empty()) else { return true };
         let broker = client.broker();
         let options = self.tenants[client.tenant()].options(key, filter);
         let is_queued = client.session().feed().is_some() && options.is_some_and(|it| it.qos != QoS::AtMostOnce);
+        // Otherwise subscribers alone could use up the reserve of a disk.
+        if is_queued && self.feeds.refusals().lacks_any_disk(broker) {
+            self.wait_for_disk(key);
+            return false;
+        }
+        let Some(bytes) = bytes_if_large(page) else { return true };
         let large = page.found.iter().filter(|found| found.message.len() > LARGE_BYTES);
         let mut large = large.filter_map(|found| decoded(&found.message));
         let admission = &mut self.retention.admission;
         if !large.all(|(_, publish)| self.room.fits(broker, &Message::new(publish.topic, &publish))) {
             admission.without_room.push(broker, key, bytes);
-        } else if is_queued && room_to_queue(&admission.uncommitted, self.feeds.refusals(), broker) == 0 {
+        } else if is_queued && room_to_queue(&admission.uncommitted, broker) == 0 {
             admission.behind_commits.push(broker, key, bytes);
         } else {
             return true;
         }
         self.stats.memory_waits += 1;
         false
+    }
+
+    fn wait_for_disk(&mut self, key: ConnKey) {
+        if let Some(client) = self.clients.active(key) {
+            client.put_off_read();
+            self.retention.admission.without_disk.insert(key);
+            self.stats.memory_waits += 1;
+            self.continue_reads(key);
+        }
     }
 
     /// A shard has committed the page of a connection, which may have ended since.
@@ -86,11 +98,26 @@ impl Core {
             self.repeat_page(key);
         }
         self.repeat_queued_pages();
+        self.resume_reads_with_disk();
+    }
+
+    fn resume_reads_with_disk(&mut self) {
+        let lacks_disk =
+            |key| self.clients.served(key).is_some_and(|it| self.feeds.refusals().lacks_any_disk(it.broker()));
+        let waiting = &self.retention.admission.without_disk;
+        let resumed = Vec::from_iter(waiting.iter().copied().filter(|key| !lacks_disk(*key)));
+        for key in resumed {
+            self.retention.admission.without_disk.remove(&key);
+            if let Some(client) = self.clients.active(key) {
+                client.resume_reads();
+                self.continue_reads(key);
+            }
+        }
     }
 
     fn repeat_queued_pages(&mut self) {
         let PageAdmission { uncommitted, behind_commits, .. } = &mut self.retention.admission;
-        for key in behind_commits.take(|broker| room_to_queue(uncommitted, self.feeds.refusals(), broker)) {
+        for key in behind_commits.take(|broker| room_to_queue(uncommitted, broker)) {
             self.repeat_page(key);
         }
     }

@@ -1,6 +1,7 @@
 //! Counts the memory of a tenant's filters, sessions and wills on this worker, for the node's budget (P12).
 
 use rookery_base::ids::BrokerId;
+use rookery_shard::footprint::SMALL_WILL_BYTES;
 use rookery_shard::worker_api::Owner;
 
 /// What a subscription takes besides its text, bytes: entries in the client, in the index and in the node's interest.
@@ -16,8 +17,33 @@ const WILDCARD_BYTES: usize = 32;
 const SESSION_BYTES: usize = 512;
 /// What a consumer takes for each shared queue or partition, in its worker, its link and the shard's leader, bytes.
 const CONSUMER_BYTES: usize = 1 << 10;
-/// So much of a will is covered by the limit of connections, bytes.
-const FREE_WILL_BYTES: usize = 1 << 10;
+
+/// What a node lacks to store more for a broker's sessions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lacking {
+    /// The broker has used up its share of `limits.session_mib`.
+    Memory,
+    /// The disk could not hold the log and the snapshots.
+    Disk,
+}
+
+impl Lacking {
+    /// The label of the counter of refusals.
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::Memory => "session_memory",
+            Self::Disk => "disk",
+        }
+    }
+
+    /// The reason for a refusal.
+    pub fn text(self) -> &'static str {
+        match self {
+            Self::Memory => "the broker's sessions have used up their share of this node's limits.session_mib",
+            Self::Disk => "the disk of this node has no room for more sessions, subscriptions or wills of the broker",
+        }
+    }
+}
 
 /// The node's budget for what tenants keep, which all workers share. Calls are short.
 pub trait MemoryBudget: Send + Sync + std::fmt::Debug {
@@ -28,8 +54,11 @@ pub trait MemoryBudget: Send + Sync + std::fmt::Debug {
 
     /// Whether the broker may keep `more` bytes for a client of `owner`.
     fn has_room(&self, broker: BrokerId, owner: Option<Owner>, more: usize) -> bool;
-    /// Whether the node's replicas of shards have room for `more` bytes of a session of `owner`.
-    fn has_room_to_store(&self, broker: BrokerId, owner: Option<Owner>, more: usize) -> bool;
+    /// Checks that the node's replicas of shards have room for `more` bytes of a session or will of `owner`.
+    ///
+    /// # Errors
+    /// What they lack.
+    fn check_storing(&self, broker: BrokerId, owner: Option<Owner>, more: usize) -> Result<(), Lacking>;
 }
 
 /// The memory for a client's subscription of `filter`.
@@ -49,7 +78,7 @@ pub fn of_consumers(count: usize) -> usize {
 
 /// The memory for a will of this size.
 pub fn of_will(bytes: usize) -> usize {
-    COPIES * bytes.saturating_sub(FREE_WILL_BYTES)
+    COPIES * bytes.saturating_sub(SMALL_WILL_BYTES)
 }
 
 /// The memory for the text of another worker's or node's filter, or of a shared subscription.

@@ -27,7 +27,7 @@ use slab::Slab;
 pub use self::account::{MemoryLimit, Usage};
 pub use self::counts::{Counts, Figures, Traffic};
 pub use self::groups::{GroupId, Member};
-pub use self::kept_bytes::{MemoryBudget, of_consumers, of_session, of_subscription, of_will};
+pub use self::kept_bytes::{Lacking, MemoryBudget, of_consumers, of_session, of_subscription, of_will};
 pub use self::matches::{Matches, Receiver};
 pub use self::options::Options;
 pub use self::quota::{Quota, Tally};
@@ -327,11 +327,8 @@ impl Tenants {
     ) -> Result<(), (&'static str, &'static str)> {
         let Subscriber { tenant, owner, is_stored, subscription_bytes } = client;
         let broker = self.table[tenant].broker();
-        if is_stored && !self.may_store(broker, owner, footprint::of_filter(filter)) {
-            return Err((
-                "session_memory",
-                "the broker's sessions have used up their share of this node's limits.session_mib",
-            ));
+        if is_stored && let Err(lacking) = self.check_storing(broker, owner, footprint::of_filter(filter)) {
+            return Err((lacking.label(), lacking.text()));
         }
         // A client without an owner is an identity of its own, which the budget does not count.
         let left_free = if owner.is_none() { reserve(subscription_bytes) } else { 0 };
@@ -361,9 +358,10 @@ impl Tenants {
         }
     }
 
-    /// Whether the broker's share of the memory for shards has room for `more` bytes of `owner`.
-    pub fn may_store(&self, broker: BrokerId, owner: Option<Owner>, more: usize) -> bool {
-        self.budget.as_deref().is_none_or(|budget| budget.has_room_to_store(broker, owner, more))
+    /// See [`MemoryBudget::check_storing`]. There is always room for nothing more.
+    pub fn check_storing(&self, broker: BrokerId, owner: Option<Owner>, more: usize) -> Result<(), Lacking> {
+        let budget = self.budget.as_deref().filter(|_| more > 0);
+        budget.map_or(Ok(()), |budget| budget.check_storing(broker, owner, more))
     }
 
     /// Something else that the broker keeps on this worker has changed from `before` to `now` bytes.

@@ -148,8 +148,31 @@ fn the_end_of_retained_messages_is_appended_behind_them() {
 
 #[test]
 fn a_large_page_of_retained_messages_waits_until_the_disk_has_room() {
-    let topic = "t".repeat(20_000);
-    let ((mut w, conn, nonce), table) = (with_session(), retained::table(&[(&topic, None)]));
+    retained_message_waits_for_disk(&"t".repeat(20_000));
+}
+
+#[test]
+fn a_small_page_of_retained_messages_waits_until_the_disk_has_room() {
+    retained_message_waits_for_disk("t");
+}
+
+#[test]
+fn a_page_that_waits_for_the_disk_does_not_hold_up_a_subscription_with_qos_0() {
+    let ((mut w, conn, nonce), table) = (with_session(), retained::table(&[("queued", None)]));
+    let page = table.page(B, "queued", None, w.view.wall, Pages { messages: 9, bytes: 999, steps: 9 });
+    let full_disk = Refusals { full_shards: [GroupId(1)].into(), ..Refusals::default() };
+    w.step(Input::Feed(&FeedEvent::Refusals(Arc::new(full_disk))));
+    begin_read(&mut w, conn, nonce, "queued");
+    w.step(Input::Retained { conn, filter: "queued", page });
+    let effects = w.subscribe(conn, "direct", QoS::AtMostOnce);
+    let [Effect::Subscribe { token, .. }, Effect::Persist(changes)] = &effects[..] else { panic!("{effects:?}") };
+    w.step(Input::Barrier { token: *token, seen: true });
+    w.step(Input::Claim(ClaimEvent::Persisted { nonce, token: changes.token, stored: true }));
+    assert!(matches!(&w.flush()[..], [Effect::ReadRetained { filter, .. }] if &**filter == "direct"));
+}
+
+fn retained_message_waits_for_disk(topic: &str) {
+    let ((mut w, conn, nonce), table) = (with_session(), retained::table(&[(topic, None)]));
     let page = table.page(B, "#", None, w.view.wall, Pages { messages: 9, bytes: 99_999, steps: 9 });
     let full_disk = Refusals { full_shards: [GroupId(1)].into(), ..Refusals::default() };
     w.step(Input::Feed(&FeedEvent::Refusals(Arc::new(full_disk))));

@@ -1,5 +1,6 @@
 //! What a broker's clients can make a worker hold and do (P12).
 
+use rookery_base::disk::DiskRoom;
 use rookery_shard::footprint::Footprint;
 use rookery_shard::worker_api::{ANONYMOUS, Owner, Ownership};
 
@@ -210,6 +211,14 @@ fn a_client_is_not_kept_out_by_its_own_earlier_will() {
     }
 }
 
+/// Returns the code of the CONNACK, also if the client is refused before its claim.
+fn try_to_connect(w: &mut World, admitted: Admitted, connect: Connect) -> (ConnKey, ReasonCode) {
+    let conn = w.open();
+    w.packet(conn, Version::V5, &Packet::Connect(Box::new(connect)));
+    w.run(Input::Authenticated { conn, result: Ok(admitted) });
+    (conn, connack(w, conn))
+}
+
 /// Lets clients connect, subscribe and leave until one is refused, with 700 kB for their sessions. Returns how many were served.
 fn visit_until_refused(w: &mut World, connect: impl Fn(&str) -> Connect, filter: &str) -> Option<usize> {
     visit_as(w, None, connect, filter)
@@ -225,8 +234,8 @@ fn visit_as(w: &mut World, owner: Option<Owner>, connect: impl Fn(&str) -> Conne
         footprint.update(&w.shard.state().view(), |broker, before, now| budgets.book_stored(broker, before, now));
         let client = format!("{}{n:04}", owner.map_or(0, Owner::get));
         let ownership = Ownership { owner, ..Ownership::default() };
-        let (conn, _) = w.connecting_as(Admitted { ownership, ..World::admitted(&client) }, connect(&client));
-        if connack(w, conn) == ReasonCode::QUOTA_EXCEEDED {
+        let (conn, reason) = try_to_connect(w, Admitted { ownership, ..World::admitted(&client) }, connect(&client));
+        if reason == ReasonCode::QUOTA_EXCEEDED {
             assert_eq!(sessions::in_shard(w, &client), None);
             return true;
         }
@@ -266,6 +275,21 @@ fn delayed_wills_count_until_their_sessions_end() {
     assert_eq!(visit_until_refused(&mut w, |client| with_large_will(client, 600), "f"), Some(11));
     w.pass(Duration::from_secs(2000));
     assert_eq!(w.shard.state().view().tallies.get(&B), None);
+}
+
+#[test]
+fn the_disk_must_hold_the_large_wills_of_connected_clients() {
+    let (mut w, budgets) = world_that_keeps(100 << 20);
+    // Of its reserve of 1 MiB, the log may take 832 KiB.
+    budgets.set_disk_room(DiskRoom { size: 4 << 20, free: 2 << 20, log: 0 });
+    let mut footprint = Footprint::default();
+    let refused = (0..100).position(|n| {
+        footprint.update(&w.shard.state().view(), |broker, before, now| budgets.book_stored(broker, before, now));
+        let connect = Connect { will: with_large_will("", 0).will, ..Connect::new(Version::V5, &format!("c{n}")) };
+        try_to_connect(&mut w, World::admitted(&format!("c{n}")), connect).1 == ReasonCode::QUOTA_EXCEEDED
+    });
+    assert_eq!(refused, Some(7));
+    w.connect(Version::V5, "without a will");
 }
 
 #[test]

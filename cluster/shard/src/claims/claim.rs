@@ -109,7 +109,9 @@ impl ShardState {
         if will.is_some() {
             let entry =
                 Attached { key: key.clone(), expiry: claim.session_expiry, session: None, will, forestalled: None };
-            self.attached.insert(claim.by, entry);
+            let more = entry.memory();
+            let replaced = self.attached.insert(claim.by, entry);
+            self.count_memory(key.broker, more, replaced.map_or(0, |it| it.memory()));
         }
     }
 
@@ -122,7 +124,7 @@ impl ShardState {
         match replaced {
             Some(old) => {
                 record.lost(old.by);
-                self.attached.remove(&old.by);
+                self.take_attached(old.by);
                 self.events.unwatch(old.by);
                 out.push(Effect::Refuse { key: key.clone(), to: old.by, why: Refusal::Superseded });
                 self.discount(old.by.incarnation);

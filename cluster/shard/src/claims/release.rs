@@ -64,7 +64,7 @@ impl ShardState {
         self.pending.remove(key);
         let Claim { by, .. } = *self.records.get_mut(key)?.waiting.take()?;
         self.recount(key.broker, |tally| tally.waiting -= 1);
-        self.attached.remove(&by);
+        self.take_attached(by);
         self.events.unwatch(by);
         self.discount(by.incarnation);
         Some(by)

@@ -51,7 +51,7 @@ pub struct Tally {
     pub waiting: u32,
     /// Shared queues.
     pub shared: u32,
-    /// The [`footprint`] of its sessions, their filters, and the wills of ended connections.
+    /// The [`footprint`] of its sessions, their filters, and its wills.
     pub memory: usize,
     /// The identity whose sessions take the most memory, of those that have an owner.
     pub largest: Option<Owner>,
@@ -161,13 +161,13 @@ impl ShardState {
     }
 
     fn count_all_memory(&mut self) {
-        let forestalled = self.attached.values().filter_map(|it| Some((&it.key, it.forestalled.as_ref()?)));
-        let delayed = self.due_wills.iter().chain(forestalled).map(|(key, will)| (key, &will.message));
+        let attached = self.attached.values().map(|it| (it.key.broker, it.memory()));
+        let delayed = self.due_wills.iter().map(|(key, will)| (key, &will.message));
         let wills = delayed.chain(self.firing.iter().map(|((key, _), message)| (key, message)));
         let wills = wills.map(|(key, message)| (key.broker, footprint::of_will(message.len())));
         let sessions = self.sessions.iter().map(|(key, session)| (key.broker, session.memory(&key.client)));
         let mut sums = BTreeMap::<BrokerId, usize>::new();
-        for (broker, bytes) in wills.chain(sessions).chain(self.staged_memory()) {
+        for (broker, bytes) in attached.chain(wills).chain(sessions).chain(self.staged_memory()) {
             *sums.entry(broker).or_default() += bytes;
         }
         for (broker, bytes) in sums {

@@ -87,6 +87,14 @@ pub(crate) struct Attached {
     pub(crate) forestalled: Option<DueWill>,
 }
 
+impl Attached {
+    /// The [`footprint`] of its wills.
+    pub(crate) fn memory(&self) -> usize {
+        let own = self.will.as_ref().map_or(0, |will| footprint::of_connected_will(will.message.len()));
+        own + self.forestalled.as_ref().map_or(0, DueWill::memory)
+    }
+}
+
 impl ShardState {
     /// Gives the new holder its session: the client's old one, or a new one.
     pub(crate) fn attach(&mut self, key: &ClaimKey, claim: &Claim, epoch: Epoch) -> Option<SessionGrant> {
@@ -174,9 +182,9 @@ impl ShardState {
         }
     }
 
-    fn take_attached(&mut self, by: Claimant) -> Option<Attached> {
+    pub(crate) fn take_attached(&mut self, by: Claimant) -> Option<Attached> {
         let attached = self.attached.remove(&by)?;
-        self.count_memory(attached.key.broker, 0, attached.forestalled.as_ref().map_or(0, DueWill::memory));
+        self.count_memory(attached.key.broker, 0, attached.memory());
         Some(attached)
     }
 

@@ -39,7 +39,7 @@ pub fn budgets(budgets: &Budgets, page: &mut Page) {
 
 /// What the workers have refused or delayed because of a broker's filters or its memory.
 pub(super) fn filters(workers: &[(Stats, usize)], page: &mut Page) {
-    let refused = ["memory", "session_memory", "shapes"].map(|limit| {
+    let refused = ["memory", "session_memory", "shapes", "disk"].map(|limit| {
         let n: u64 = workers.iter().filter_map(|(stats, _)| stats.subscriptions_refused.get(limit)).sum();
         ([("reason", limit.to_owned())], n)
     });

@@ -190,7 +190,8 @@ impl Node {
             metadata: self.metadata.clone(),
             retained: services.store.clone(),
             services: Arc::downgrade(services),
-            disk: self.stores.disk.clone(),
+            budgets: services.budgets.clone(),
+            stores: Arc::downgrade(&self.stores),
             data: self.config.node.data_dir.clone(),
             disk_bytes: u64::MAX.into(),
         };

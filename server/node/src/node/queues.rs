@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 
 use rookery_base::clock::UnixMillis;
 use rookery_base::consensus::BoxFuture;
-use rookery_base::disk::SharedDisk;
+use rookery_base::disk::DiskRoom;
 use rookery_base::ids::{BrokerId, GroupId, LogIndex, SessionId};
 use rookery_base::topics::NamedQueue;
+use rookery_broker::budgets::Budgets;
 use rookery_cluster::claims::Claims;
 use rookery_cluster::feeds::{BrokerQueueLimits, DiskFill, FeedsHost};
 use rookery_delivery::push::dead_letter_queue;
@@ -20,13 +21,16 @@ use rookery_storage::retained::store::Store;
 use tokio::sync::watch;
 
 use super::services::NodeServices;
+use crate::replicas::stores::Stores;
 
 pub(super) struct QueueHost {
     pub metadata: Metadata,
     pub retained: Store,
     /// Weak, because the services keep the feeds.
-    pub services: std::sync::Weak<NodeServices>,
-    pub disk: SharedDisk,
+    pub services: Weak<NodeServices>,
+    pub budgets: Arc<Budgets>,
+    /// Weak, because the log is locked until it is dropped.
+    pub stores: Weak<Stores>,
     pub data: PathBuf,
     /// The size of the disk when it was last looked at, bytes.
     pub disk_bytes: AtomicU64,
@@ -85,16 +89,26 @@ impl FeedsHost for QueueHost {
         self.retained.lag()
     }
 
-    fn disk_fill(&self) -> DiskFill {
-        self.disk.space(&self.data).map_or(DiskFill::Room, |(free, size)| {
-            self.disk_bytes.store(size, Ordering::Relaxed);
-            DiskFill::of(free, size)
-        })
+    fn measure_disk(&self) -> DiskFill {
+        let space = self.stores.upgrade().and_then(|stores| stores.disk.space(&self.data).ok());
+        let Some((free, size)) = space else { return DiskFill::Room };
+        let room = DiskRoom { size, free, log: self.log_bytes() };
+        self.disk_bytes.store(size, Ordering::Relaxed);
+        self.budgets.set_disk_room(room);
+        DiskFill::of(room.free_beside(self.budgets.stored_bytes()), size)
     }
 
-    fn retained_bytes(&self) -> BTreeMap<BrokerId, u64> {
+    fn log_bytes(&self) -> u64 {
+        self.stores.upgrade().map_or(0, |stores| stores.shards.stats().bytes)
+    }
+
+    fn unqueued_bytes(&self) -> BTreeMap<BrokerId, u64> {
         let brokers = self.retained.brokers().into_iter();
-        brokers.map(|broker| (broker, self.retained.totals_of(broker).disk as u64)).collect()
+        let mut all = BTreeMap::from_iter(brokers.map(|it| (it, self.retained.totals_of(it).disk as u64)));
+        for (broker, bytes) in self.budgets.storing_most() {
+            *all.entry(broker).or_default() += bytes as u64;
+        }
+        all
     }
 
     fn retained_written(&self) -> watch::Receiver<u64> {

@@ -240,8 +240,19 @@ impl Shards {
         let files =
             self.messages.of(group).await.map_err(|error| StartError::Replica { group, why: error.to_string() })?;
         let machine = local.new_replica(group, files.store().clone(), SystemRng.u64());
-        let config = GroupConfig::shard(group, log, Box::new(machine));
-        self.groups.add_group((self.adapt)(GroupConfig { files: Some(files), ..config })).await
+        let config = GroupConfig { files: Some(files), ..GroupConfig::shard(group, log, Box::new(machine)) };
+        self.groups.add_group((self.adapt)(self.within_allowance(config))).await
+    }
+
+    /// Gives a shard its part of the log, among all shards that this node may get.
+    fn within_allowance(&self, config: GroupConfig) -> GroupConfig {
+        let (view, allowance) = (self.metadata.view(), self.stores.allowance);
+        let shards = view.shard_groups().filter(|group| view.is_in_cell(self.own, group.cell())).count() as u64;
+        GroupConfig {
+            snapshot_bytes: config.snapshot_bytes.min(allowance.snapshot_bytes(shards)),
+            kept_bytes: config.kept_bytes.min(allowance.kept_bytes(shards)),
+            ..config
+        }
     }
 
     /// Takes note of the leaders that this node's replicas hear, and returns the other shards.

@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicBool;
 
 use parking_lot::Mutex;
 use rookery_base::clock::SharedClock;
-use rookery_base::disk::{PacedDisk, SharedDisk, SystemDisk};
+use rookery_base::disk::{LogAllowance, PacedDisk, SharedDisk, SystemDisk};
 use rookery_base::ids::{CellId, NodeId};
 use rookery_base::rng::SharedRng;
 use rookery_cluster::message_stores::{MessageStores, StoresConfig, Upkeep};
@@ -24,6 +24,8 @@ pub struct Stores {
     pub metadata: Arc<SledLog>,
     /// The log that all session shards share.
     pub shards: SegmentLog,
+    /// What that log may take of the disk.
+    pub allowance: LogAllowance,
     /// The retained messages of the cluster's cell.
     pub retained: Store,
     /// Those of the node's home, after [`Stores::open_home`].
@@ -57,16 +59,18 @@ impl Stores {
             disk.clone(),
             SledLogConfig { fatal: fatal.clone(), ..SledLogConfig::default() },
         )?;
+        let allowance = LogAllowance::on_disk(disk.space(data).map_or(u64::MAX, |(_, size)| size));
         let shards = SegmentLog::open(
             &data.join("shards"),
             disk.clone(),
-            SegmentLogConfig { fatal, ..SegmentLogConfig::default() },
+            SegmentLogConfig { fatal, segment_bytes: allowance.segment_bytes(), ..SegmentLogConfig::default() },
         )?;
         let config = StoreConfig { memory: retained_bytes, ..StoreConfig::new(clock, rng) };
         let retained = Store::open(&data.join("retained"), disk.clone(), config.clone())?;
         Ok(Self {
             metadata: Arc::new(metadata),
             shards,
+            allowance,
             retained,
             home_retained: Mutex::default(),
             homes: (data.join("homes"), config),

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
+use rookery_base::disk::SPARE_SEGMENTS;
 use rookery_base::ids::GroupId;
 
 use super::group::Location;
@@ -13,8 +14,6 @@ use super::{Segment, Shared, State, no_segment};
 
 /// Bytes of entries that one batch writes again. This is small, because other writes wait for the batch.
 const MOVE_BYTES: usize = 256 << 10;
-/// Segments that may exist in addition to twice the size of the live entries.
-const SPARE_SEGMENTS: u64 = 3;
 
 #[derive(Default)]
 pub(super) struct Cleaner {

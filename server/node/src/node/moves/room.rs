@@ -96,7 +96,7 @@ pub(crate) async fn answer(cells: Arc<Cells>, cell: CellId, query: RoomForCopy) 
         return Some(Err(format!("a disk of shard {shard} is nearly full")));
     }
     if !own.budgets.has_room_for_sessions(query.broker) {
-        return Some(Err(format!("node {} has no memory for more sessions of this broker", named(own.node))));
+        return Some(Err(format!("node {} has no room for more sessions of this broker", named(own.node))));
     }
     Some(Ok(own.store.lag().0))
 }
