@@ -211,6 +211,9 @@ pub fn disk_low_watermark(size: u64) -> u64 {
     disk_reserve(size) / 2 * 3
 }
 
+/// While the disk of any node is at its reserve, a broker's sessions may grow only to this much memory, bytes.
+pub const SESSION_BYTES_ON_FULL_DISK: usize = 16 << 20;
+
 /// When a disk runs low, the brokers that store the most are refused first. A broker with fewer queued and retained
 /// bytes than this is never one of them.
 pub const SMALL_BROKER_BYTES: u64 = 1 << 20;

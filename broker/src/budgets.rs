@@ -126,6 +126,11 @@ impl Budgets {
         self.stored.lock().disk = room;
     }
 
+    /// The last such measurement.
+    pub fn disk_room(&self) -> DiskRoom {
+        self.stored.lock().disk
+    }
+
     /// What this node's replicas store for all brokers, bytes.
     pub fn stored_bytes(&self) -> u64 {
         self.stored.lock().total()
@@ -181,5 +186,9 @@ impl MemoryBudget for Budgets {
 
     fn check_storing(&self, broker: BrokerId, owner: Option<Owner>, more: usize) -> Result<(), Lacking> {
         self.stored.lock().check(broker, owner, more)
+    }
+
+    fn stored_for(&self, broker: BrokerId) -> usize {
+        self.stored.lock().held(broker)
     }
 }

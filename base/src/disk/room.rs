@@ -39,6 +39,11 @@ impl LogAllowance {
         self.snapshot_bytes(shards) / 4
     }
 
+    /// The bytes that one worker may have on their way into queues. They are written whatever the disk holds by then.
+    pub fn bytes_in_flight(self) -> u64 {
+        self.reserve / 32
+    }
+
     /// What the whole log can take with these sizes: 13/16 of the reserve.
     fn total(self) -> u64 {
         let needed = self.reserve / 4 + self.reserve / 16;
@@ -67,10 +72,11 @@ impl DiskRoom {
     }
 
     /// Whether there is room for `sessions`, of which the broker that adds some has `own`. The more it has, the more it
-    /// must leave, up to a quarter of the reserve. So other brokers can still create sessions and queue messages.
+    /// must leave for the log and for other brokers. So those can still create sessions and queue messages.
     pub fn holds(self, sessions: u64, own: u64) -> bool {
         let (allowance, reserve) = (LogAllowance::on_disk(self.size), disk_reserve(self.size));
-        let growth = (allowance.total() + DISK_PER_MEMORY * sessions).saturating_sub(self.log);
+        let for_log = (16 * own).min(allowance.total());
+        let growth = (for_log + DISK_PER_MEMORY * sessions).saturating_sub(self.log);
         self.free >= growth + reserve / 16 + (4 * own).min(reserve / 4)
     }
 }
@@ -102,10 +108,16 @@ mod tests {
 
     #[test]
     fn a_disk_at_its_reserve_still_takes_sessions_however_long_its_log_is() {
-        for log in [0, 400, 832] {
+        for (log, most) in [(0, 43), (400, 43), (832, 32)] {
             let room = DiskRoom { size: 100_000 * MIB, free: (1024 - log) * MIB, log: log * MIB };
-            assert_eq!([21, 22].map(|mib| room.holds(mib * MIB, mib * MIB)), [true, false], "{log}");
+            assert_eq!([most, most + 1].map(|mib| room.holds(mib * MIB, mib * MIB)), [true, false], "{log}");
         }
+    }
+
+    #[test]
+    fn a_small_broker_needs_only_a_part_of_the_reserve() {
+        let with_free = |mib| DiskRoom { size: 100_000 * MIB, free: mib * MIB, log: 0 }.holds(MIB, MIB);
+        assert_eq!([85, 86].map(with_free), [false, true]);
     }
 
     #[test]

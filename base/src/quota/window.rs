@@ -52,6 +52,7 @@ impl Ticket {
 #[derive(Debug)]
 pub struct Window {
     floor: usize,
+    ceiling: usize,
     /// By the time at which it began.
     in_flight: Amounts,
     /// By the time at which it was finished.
@@ -67,6 +68,7 @@ impl Window {
     pub fn new(floor: usize) -> Self {
         Self {
             floor,
+            ceiling: usize::MAX,
             in_flight: Amounts::default(),
             finished: Amounts::default(),
             delay: Duration::ZERO,
@@ -74,9 +76,14 @@ impl Window {
         }
     }
 
+    /// From now on it grows only up to `ceiling`.
+    pub fn set_ceiling(&mut self, ceiling: usize) {
+        self.ceiling = ceiling.max(self.floor);
+    }
+
     /// How much may be in flight.
     pub fn size(&self) -> usize {
-        self.floor + self.per_target
+        self.ceiling.min(self.floor + self.per_target)
     }
 
     /// How much was recently finished in one target delay.
@@ -248,6 +255,16 @@ mod tests {
         window.finish(at(1000), batch);
         window.expire(at(1000), TARGET);
         assert_eq!(window.size(), FLOOR + 25);
+    }
+
+    #[test]
+    fn a_window_grows_only_up_to_its_ceiling() {
+        let (mut window, batch) = (Window::new(FLOOR), Ticket::new(at(0), 100));
+        window.set_ceiling(50);
+        window.begin(batch);
+        window.finish(at(10), batch);
+        window.expire(at(10), TARGET);
+        assert_eq!(window.size(), 50);
     }
 
     #[test]

@@ -34,6 +34,10 @@ impl StoredShares {
         self.brokers.total() as u64
     }
 
+    pub fn held(&self, broker: BrokerId) -> usize {
+        self.brokers.held(Payer::Broker(broker))
+    }
+
     pub fn large(&self) -> Vec<(BrokerId, usize)> {
         self.brokers.large()
     }
@@ -44,14 +48,14 @@ impl StoredShares {
         if !self.brokers.has_room_to_store(payer, more) {
             return Err(Lacking::Memory);
         }
-        let fits = self.disk.holds(self.total() + more as u64, (self.brokers.held(payer) + more) as u64);
+        let fits = self.disk.holds(self.total() + more as u64, (self.held(broker) + more) as u64);
         if fits { Ok(()) } else { Err(Lacking::Disk) }
     }
 
     /// What `owner` must leave to the broker's other identities.
     fn left_to_others(&self, broker: BrokerId, owner: Option<Owner>) -> usize {
         let is_largest = owner.is_some() && owner == self.identities.largest(broker);
-        if is_largest { reserve(self.brokers.held(Payer::Broker(broker))) } else { 0 }
+        if is_largest { reserve(self.held(broker)) } else { 0 }
     }
 
     /// The budget is exhausted as soon as one identity is refused.

@@ -47,6 +47,10 @@ impl MemoryBudget for WorkerBudget {
     fn check_storing(&self, broker: BrokerId, owner: Option<Owner>, more: usize) -> Result<(), Lacking> {
         self.budgets.check_storing(broker, owner, more)
     }
+
+    fn stored_for(&self, broker: BrokerId) -> usize {
+        self.budgets.stored_for(broker)
+    }
 }
 
 impl Drop for WorkerBudget {

@@ -305,7 +305,10 @@ impl Core {
             Input::Feed(FeedEvent::Jobs(jobs)) => self.on_jobs(now, jobs, out),
             Input::Feed(&FeedEvent::Removed(nonce)) => self.on_removed(nonce, out),
             Input::Feed(FeedEvent::Sync(_)) => {}
-            Input::Feed(FeedEvent::Refusals(refusals)) => self.feeds.refuse(refusals.clone()),
+            Input::Feed(FeedEvent::Refusals(refusals)) => {
+                self.tenants.is_any_disk_full = !refusals.full_shards.is_empty();
+                self.feeds.refuse(refusals.clone());
+            }
             Input::Feed(FeedEvent::Reports { shard, broker, reports, .. }) => {
                 self.on_reports((*shard, *broker), reports, out)
             }

@@ -63,7 +63,7 @@ pub trait View {
         false
     }
 
-    /// The delays that admission control aims at.
+    /// What admission control aims at.
     fn targets(&self) -> Targets {
         Targets::default()
     }

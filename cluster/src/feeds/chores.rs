@@ -19,6 +19,8 @@ use rookery_shard::{
     BrokerFill, BrokerTerms, ClaimKey, Command, Lifetime, Reading, SessionTerms, ShardState, Trim, WhenFull,
 };
 use rookery_storage::messages::{Amount, Key, MessageStore};
+use tokio::sync::watch::Receiver;
+use tokio::sync::watch::error::RecvError;
 use tokio::time::sleep;
 
 use super::pressure::Fullness;
@@ -65,7 +67,7 @@ pub(super) async fn run(feeds: Feeds) {
     let mut idle: BTreeMap<GroupId, Memory> = config.shards.iter().map(|shard| (*shard, Memory::default())).collect();
     let mut running: FuturesUnordered<BoxFuture<'static, Done>> = FuturesUnordered::new();
     let (mut commands, mut disk, mut looks_at_disk) = (None, DiskFill::Room, false);
-    let mut retained_written = config.host.retained_written();
+    let (mut retained_written, mut new_segments) = (config.host.retained_written(), config.host.new_segments());
     let mut last_written = (0, 0);
     let mut pause = Box::pin(sleep(Duration::ZERO));
     loop {
@@ -80,8 +82,8 @@ pub(super) async fn run(feeds: Feeds) {
                     feeds.set_disk_fill(fill);
                 }
             },
-            // Retained messages can fill a small disk between two rounds.
-            Ok(()) = retained_written.changed(), if !looks_at_disk => {
+            // Retained messages or the log can fill a small disk between two rounds.
+            Ok(()) = either_changed(&mut retained_written, &mut new_segments), if !looks_at_disk => {
                 looks_at_disk = true;
                 running.push(look_at_disk(config.clone()).boxed());
             }
@@ -114,6 +116,14 @@ pub(super) async fn run(feeds: Feeds) {
                 pause.set(sleep(now.next(if is_busy { BUSY_EVERY } else { IDLE_EVERY }).lazily().since(now)));
             }
         }
+    }
+}
+
+async fn either_changed<A, B>(one: &mut Receiver<A>, other: &mut Receiver<B>) -> Result<(), RecvError> {
+    tokio::select! {
+        biased;
+        changed = one.changed() => changed,
+        changed = other.changed() => changed,
     }
 }
 

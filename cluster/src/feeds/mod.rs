@@ -87,6 +87,8 @@ pub trait FeedsHost: Send + Sync + 'static {
     fn measure_disk(&self) -> DiskFill;
     /// The size of the log of this node's shards.
     fn log_bytes(&self) -> u64;
+    /// Changes whenever that log has begun another segment.
+    fn new_segments(&self) -> watch::Receiver<()>;
     /// The bytes that each broker's retained messages and sessions take on disk.
     fn unqueued_bytes(&self) -> BTreeMap<BrokerId, u64>;
     /// See [`Store::written`](rookery_storage::retained::store::Store::written).

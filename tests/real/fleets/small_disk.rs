@@ -1,5 +1,6 @@
-//! Sessions and the log of the shards stay within a small disk.
+//! Sessions, bursts and the log of the shards stay within a small disk.
 
+use bytes::Bytes;
 use futures_util::future::join_all;
 use rookery_broker::mqtt::codec::ReasonCode;
 
@@ -48,6 +49,37 @@ async fn wills_and_sessions_do_not_fill_the_disk() {
     until("there is room again", async || hoards(&cluster, 0).await).await.expect("there is");
     device.publish("commands", "x", QoS::AtLeastOnce, false).await.expect("is queued");
     assert_eq!(next_message(&mut device).await.0, "commands");
+}
+
+#[tokio::test]
+#[ignore = "interop: needs `unshare`"]
+async fn a_burst_of_large_messages_does_not_fill_the_disk() {
+    if std::env::var_os(ON_SMALL_DISK).is_none() {
+        return run_on_small_disk("small_disk::a_burst_of_large_messages_does_not_fill_the_disk").await;
+    }
+    let cluster = with_all_shards(1).await;
+    broker(&cluster, "anonymous", "--subscribe # --publish #").await;
+    broker(&cluster, "update", "--set queued_bytes=1GiB").await;
+    let publishers = join_all((0..100).map(async |n| {
+        let (mut away, _) =
+            Client::connect(&keeping(options(&cluster, 1, &format!("away-{n}")))).await.expect("connects");
+        assert!(may_subscribe(&mut away, &n.to_string()).await);
+        away.disconnect().await.expect("leaves");
+        (n.to_string(), log_in(&cluster, 1, &format!("publisher-{n}")).await.expect("connects"))
+    }));
+    let payload = Bytes::from(vec![0; 200_000]);
+    let bursts = publishers.await.into_iter().map(async |(topic, mut publisher)| {
+        loop {
+            match publisher.publish(&topic, payload.clone(), QoS::AtLeastOnce, false).await {
+                Ok(_) => {}
+                Err(ClientError::Failed { reason, .. }) => return assert_eq!(reason, ReasonCode::QUOTA_EXCEEDED),
+                Err(error) => panic!("{error}"),
+            }
+        }
+    });
+    join_all(bursts).await;
+    let (mut away, _) = Client::connect(&keeping(options(&cluster, 1, "away-0"))).await.expect("resumes");
+    assert_eq!(next_message(&mut away).await.0, "0");
 }
 
 /// Each visit writes a will to the log, and leaves nothing behind.

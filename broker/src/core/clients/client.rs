@@ -294,6 +294,7 @@ impl Client {
     pub fn unsubscribed(&mut self, filter: &str) -> Option<Arc<str>> {
         let (filter, ()) = self.filters.remove(filter)?;
         self.subscription_bytes = self.subscription_bytes.saturating_sub(of_subscription(&filter) as u32);
+        self.reads.forget_waiting(&filter);
         Some(filter)
     }
 

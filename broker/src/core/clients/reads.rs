@@ -58,6 +58,13 @@ impl Reads {
             next.insert(next.partition_point(|read| !read.lacks_disk), read);
         }
     }
+
+    /// The subscription has ended. Other reads end by themselves, but one that waits for a disk could stay for long.
+    pub(super) fn forget_waiting(&mut self, filter: &str) {
+        if let Some(next) = self.next.existing().filter(|next| next.back().is_some_and(|read| read.lacks_disk)) {
+            next.retain(|read| !read.lacks_disk || *read.filter != *filter);
+        }
+    }
 }
 
 impl Client {

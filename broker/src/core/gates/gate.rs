@@ -9,7 +9,7 @@ use rookery_base::ids::{BrokerId, GroupId};
 use rookery_base::quota::{Ticket, Window};
 
 use super::share::{Load, Share};
-use super::{GateId, Waiting};
+use super::{GateId, Targets, Waiting};
 use crate::core::stats::Overload;
 
 /// A broker without work in flight passes until the common window is full so many times over.
@@ -28,8 +28,9 @@ pub(super) struct Gate {
 }
 
 impl Gate {
-    pub fn new(id: GateId) -> Self {
-        let window = Window::new(id.common_floor());
+    pub fn new(id: GateId, targets: Targets) -> Self {
+        let mut window = Window::new(id.common_floor());
+        window.set_ceiling(targets.ceiling_of(id));
         Self { id, window, shares: BTreeMap::new(), ring: VecDeque::new(), waiters: 0 }
     }
 
@@ -150,7 +151,9 @@ impl Gate {
         self.shares.is_empty()
     }
 
-    pub fn tick(&mut self, now: Moment, target: Duration, still_waits: impl Fn(Waiting) -> bool) {
+    pub fn tick(&mut self, now: Moment, targets: Targets, still_waits: impl Fn(Waiting) -> bool) {
+        let target = targets.of(self.id);
+        self.window.set_ceiling(targets.ceiling_of(self.id));
         self.window.expire(now, target);
         self.shares.retain(|_, share| {
             share.tick(now, target, &still_waits);

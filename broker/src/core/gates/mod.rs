@@ -113,18 +113,20 @@ enum Passing {
     More,
 }
 
-/// The delays that gates aim at.
+/// What gates aim at.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Targets {
     /// `limits.admission_delay_ms`.
     pub delay: Duration,
     /// The longest round trip to another node, without waits in queues.
     pub round_trip: Duration,
+    /// The most bytes on their way into queues. A fast disk could otherwise fill up before the worker hears of it.
+    pub queued_bytes: usize,
 }
 
 impl Default for Targets {
     fn default() -> Self {
-        Self { delay: ADMISSION_DELAY, round_trip: Duration::ZERO }
+        Self { delay: ADMISSION_DELAY, round_trip: Duration::ZERO, queued_bytes: usize::MAX }
     }
 }
 
@@ -139,6 +141,11 @@ impl Targets {
             // These have no timeout to meet. Larger batches clear a backlog sooner, and returning clients wait for that.
             Work::Disconnects => 3 * (self.delay + self.round_trip),
         }
+    }
+
+    /// The most work that all brokers together may have in flight at the gate.
+    fn ceiling_of(self, gate: GateId) -> usize {
+        if gate == GateId::Shards { self.queued_bytes } else { usize::MAX }
     }
 }
 
@@ -187,7 +194,7 @@ impl Gates {
     }
 
     fn gate(&mut self, gate: GateId) -> &mut Gate {
-        self.all.entry(gate).or_insert_with(|| Gate::new(gate))
+        self.all.entry(gate).or_insert_with(|| Gate::new(gate, self.targets))
     }
 
     /// Work has passed the gate.
@@ -328,7 +335,7 @@ impl Gates {
         self.disconnects.retain(|_, (_, began)| now.since(*began) < PUBLISH_TIMEOUT);
         let mut backlog = Backlog::default();
         self.all.retain(|id, gate| {
-            gate.tick(now, targets.of(*id), |who| still_waits(*id, who));
+            gate.tick(now, targets, |who| still_waits(*id, who));
             backlog.add(id.work(), gate.waiters(), gate.overload(now));
             if gate.has_waiters() {
                 self.due.insert(*id);
@@ -342,6 +349,19 @@ impl Gates {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn quick_commits_open_the_gate_for_shards_only_up_to_its_ceiling() {
+        let (mut gates, now, broker) = (Gates::default(), Moment(Duration::from_secs(9)), BrokerId(1));
+        let [large, half] = [100 << 20, 1 << 19].map(|bytes| Ticket::new(now, bytes));
+        gates.begin(now, GateId::Shards, broker, large);
+        gates.finish(now, GateId::Shards, broker, large);
+        gates.tick(now, Targets { queued_bytes: 1 << 20, ..Targets::default() }, |_, _| true);
+        for is_closed in [false, true] {
+            gates.begin(now, GateId::Shards, broker, half);
+            assert_eq!(gates.closed(GateId::Shards, broker).is_some(), is_closed);
+        }
+    }
 
     #[test]
     fn at_any_distance_publishes_may_queue_for_at_least_half_the_delay() {

@@ -41,6 +41,10 @@ fn bytes_if_large(page: &Page) -> Option<usize> {
     (bytes > LARGE_BYTES).then_some(bytes)
 }
 
+fn has_qos_above_0(page: &Page) -> bool {
+    page.found.iter().filter_map(|found| decoded(&found.message)).any(|(_, publish)| publish.qos != QoS::AtMostOnce)
+}
+
 fn room_to_queue(uncommitted: &BTreeMap<ConnKey, (BrokerId, usize)>, broker: BrokerId) -> usize {
     let own = uncommitted.values().filter(|(of, _)| *of == broker);
     UNCOMMITTED_BYTES.saturating_sub(own.map(|(_, bytes)| bytes).sum())
@@ -54,7 +58,7 @@ impl Core {
         let options = self.tenants[client.tenant()].options(key, filter);
         let is_queued = client.session().feed().is_some() && options.is_some_and(|it| it.qos != QoS::AtMostOnce);
         // Otherwise subscribers alone could use up the reserve of a disk.
-        if is_queued && self.feeds.refusals().lacks_any_disk(broker) {
+        if is_queued && self.feeds.refusals().lacks_any_disk(broker) && has_qos_above_0(page) {
             self.wait_for_disk(key);
             return false;
         }

@@ -25,6 +25,8 @@ pub enum Lacking {
     Memory,
     /// The disk could not hold the log and the snapshots.
     Disk,
+    /// The disk of some node is at its reserve.
+    AnyDisk,
 }
 
 impl Lacking {
@@ -32,7 +34,7 @@ impl Lacking {
     pub fn label(self) -> &'static str {
         match self {
             Self::Memory => "session_memory",
-            Self::Disk => "disk",
+            Self::Disk | Self::AnyDisk => "disk",
         }
     }
 
@@ -41,6 +43,9 @@ impl Lacking {
         match self {
             Self::Memory => "the broker's sessions have used up their share of this node's limits.session_mib",
             Self::Disk => "the disk of this node has no room for more sessions, subscriptions or wills of the broker",
+            Self::AnyDisk => {
+                "a node's disk is nearly full, so the broker gets no more sessions, subscriptions or wills"
+            }
         }
     }
 }
@@ -59,6 +64,8 @@ pub trait MemoryBudget: Send + Sync + std::fmt::Debug {
     /// # Errors
     /// What they lack.
     fn check_storing(&self, broker: BrokerId, owner: Option<Owner>, more: usize) -> Result<(), Lacking>;
+    /// What the node's replicas hold for the broker, bytes.
+    fn stored_for(&self, broker: BrokerId) -> usize;
 }
 
 /// The memory for a client's subscription of `filter`.

@@ -18,6 +18,7 @@ use std::ops::{Index, IndexMut};
 use std::sync::Arc;
 
 use rookery_base::ids::BrokerId;
+use rookery_base::limits::SESSION_BYTES_ON_FULL_DISK;
 use rookery_base::quota::reserve;
 use rookery_base::topics::ShareStrategy;
 use rookery_shard::footprint;
@@ -72,6 +73,8 @@ pub struct Tenants {
     redelivering: BTreeSet<TenantIndex>,
     quota: Box<dyn Quota>,
     budget: Option<Arc<dyn MemoryBudget>>,
+    /// Whether the disk of any node is at its reserve. The budget knows only this node's.
+    pub is_any_disk_full: bool,
 }
 
 impl Index<TenantIndex> for Tenants {
@@ -102,6 +105,7 @@ impl Tenants {
             redelivering: BTreeSet::new(),
             quota: Box::new(Tally::default()),
             budget: None,
+            is_any_disk_full: false,
         }
     }
 
@@ -360,8 +364,12 @@ impl Tenants {
 
     /// See [`MemoryBudget::check_storing`]. There is always room for nothing more.
     pub fn check_storing(&self, broker: BrokerId, owner: Option<Owner>, more: usize) -> Result<(), Lacking> {
-        let budget = self.budget.as_deref().filter(|_| more > 0);
-        budget.map_or(Ok(()), |budget| budget.check_storing(broker, owner, more))
+        let Some(budget) = self.budget.as_deref().filter(|_| more > 0) else { return Ok(()) };
+        budget.check_storing(broker, owner, more)?;
+        if self.is_any_disk_full && budget.stored_for(broker) + more > SESSION_BYTES_ON_FULL_DISK {
+            return Err(Lacking::AnyDisk);
+        }
+        Ok(())
     }
 
     /// Something else that the broker keeps on this worker has changed from `before` to `now` bytes.

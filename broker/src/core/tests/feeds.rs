@@ -5,7 +5,7 @@ use rookery_shard::worker_api::{FeedEvent, Receipt, Refusals, Sharding};
 use rookery_storage::retained::{Page, Pages};
 
 use super::*;
-use crate::mqtt::codec::RetainHandling;
+use crate::mqtt::codec::{RetainHandling, Unsubscribe};
 
 #[derive(Debug)]
 struct TwoShards;
@@ -169,6 +169,19 @@ fn a_page_that_waits_for_the_disk_does_not_hold_up_a_subscription_with_qos_0() {
     w.step(Input::Barrier { token: *token, seen: true });
     w.step(Input::Claim(ClaimEvent::Persisted { nonce, token: changes.token, stored: true }));
     assert!(matches!(&w.flush()[..], [Effect::ReadRetained { filter, .. }] if &**filter == "direct"));
+}
+
+#[test]
+fn a_read_that_waits_for_the_disk_ends_with_its_subscription() {
+    let ((mut w, conn, nonce), table) = (with_session(), retained::table(&[("t", None)]));
+    let page = table.page(B, "t", None, w.view.wall, Pages { messages: 9, bytes: 999, steps: 9 });
+    let full_disk = Refusals { full_shards: [GroupId(1)].into(), ..Refusals::default() };
+    w.step(Input::Feed(&FeedEvent::Refusals(Arc::new(full_disk))));
+    begin_read(&mut w, conn, nonce, "t");
+    w.step(Input::Retained { conn, filter: "t", page });
+    let unsubscribe = Unsubscribe { packet_id: id(9), filters: vec!["t".into()], user_properties: Vec::new() };
+    w.packet(conn, Version::V5, &Packet::Unsubscribe(unsubscribe));
+    assert!(!w.core.clients.served(conn).expect("is connected").is_reading("t"));
 }
 
 fn retained_message_waits_for_disk(topic: &str) {

@@ -1,8 +1,9 @@
 //! What a broker's clients can make a worker hold and do (P12).
 
 use rookery_base::disk::DiskRoom;
-use rookery_shard::footprint::Footprint;
-use rookery_shard::worker_api::{ANONYMOUS, Owner, Ownership};
+use rookery_base::ids::GroupId;
+use rookery_shard::footprint::{Footprint, Stored};
+use rookery_shard::worker_api::{ANONYMOUS, FeedEvent, Owner, Ownership, Refusals};
 
 use super::*;
 use crate::budgets::Budgets;
@@ -280,7 +281,7 @@ fn delayed_wills_count_until_their_sessions_end() {
 #[test]
 fn the_disk_must_hold_the_large_wills_of_connected_clients() {
     let (mut w, budgets) = world_that_keeps(100 << 20);
-    // Of its reserve of 1 MiB, the log may take 832 KiB.
+    // The broker must leave 1,152 KiB free, and each will needs 118 KiB.
     budgets.set_disk_room(DiskRoom { size: 4 << 20, free: 2 << 20, log: 0 });
     let mut footprint = Footprint::default();
     let refused = (0..100).position(|n| {
@@ -290,6 +291,21 @@ fn the_disk_must_hold_the_large_wills_of_connected_clients() {
     });
     assert_eq!(refused, Some(7));
     w.connect(Version::V5, "without a will");
+}
+
+#[test]
+fn only_a_broker_with_few_sessions_gets_more_while_another_nodes_disk_is_full() {
+    let (mut w, budgets) = world_that_keeps(100 << 20);
+    let full_disk = Refusals { full_shards: [GroupId(1)].into(), ..Refusals::default() };
+    let new_session = |w: &mut World, client: &str| {
+        try_to_connect(w, World::admitted(client), Connect { client_id: client.into(), ..sessions::durable(false) }).1
+    };
+    w.step(Input::Feed(&FeedEvent::Refusals(Arc::new(full_disk))));
+    assert_eq!(new_session(&mut w, "a"), ReasonCode::SUCCESS);
+    budgets.book_stored(B, Stored::default(), Stored { bytes: 16 << 20, largest: None });
+    assert_eq!(new_session(&mut w, "b"), ReasonCode::QUOTA_EXCEEDED);
+    w.step(Input::Feed(&FeedEvent::Refusals(Arc::default())));
+    assert_eq!(new_session(&mut w, "b"), ReasonCode::SUCCESS);
 }
 
 #[test]

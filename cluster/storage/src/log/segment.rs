@@ -40,6 +40,7 @@ use parking_lot::{Condvar, Mutex};
 use rookery_base::disk::{DiskFile, DiskLock, SharedDisk};
 use rookery_base::ids::{GroupId, LogIndex};
 use rookery_base::rng::{SharedRng, SystemRng};
+use tokio::sync::watch;
 
 use self::format::Record;
 use self::group::{Found, Group, Groups, Segments};
@@ -109,6 +110,8 @@ pub struct SegmentLog {
 struct Shared {
     state: Mutex<State>,
     wake: Condvar,
+    /// See [`SegmentLog::new_segments`].
+    new_segments: watch::Sender<()>,
 }
 
 struct State {
@@ -182,7 +185,8 @@ impl SegmentLog {
             stats: SegmentLogStats::default(),
             lock: Some(lock),
         };
-        let shared = Arc::new(Shared { state: Mutex::new(state), wake: Condvar::new() });
+        let shared =
+            Arc::new(Shared { state: Mutex::new(state), wake: Condvar::new(), new_segments: watch::Sender::default() });
         let by_hand = cfg.by_hand;
         let (written, current, next_batch) = (found.written, found.current, found.next_batch);
         let start = Start { written, current, next_batch, mark };
@@ -241,6 +245,11 @@ impl SegmentLog {
             is_busy: state.stats.is_busy || !state.queue.is_empty(),
             ..state.stats
         }
+    }
+
+    /// Changes whenever the log has begun another segment.
+    pub fn new_segments(&self) -> watch::Receiver<()> {
+        self.shared.new_segments.subscribe()
     }
 
     /// Writes one batch, if the log has no thread (`by_hand`). False if there was nothing to do.

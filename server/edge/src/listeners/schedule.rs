@@ -67,10 +67,11 @@ impl Listener {
         loop {
             let has_room = greetings.len() + handshakes.len() < self.bounds.handshakes;
             let may_begin = round.handshakes > 0 && handshakes.len() < most_handshakes;
+            // Polling even an empty set takes atomic operations, and plain TCP uses none of the four.
             tokio::select! {
                 biased;
-                Some(_) = handshakes.next() => {}
-                Some((place, greeted)) = waiting.next() => match greeted {
+                Some(_) = handshakes.next(), if !handshakes.is_empty() => {}
+                Some((place, greeted)) = waiting.next(), if !waiting.is_empty() => match greeted {
                     Some(greeted) => handshakes.push(shake(greeted)),
                     None => queue.give_up(place),
                 },
@@ -82,7 +83,7 @@ impl Listener {
                     }
                 },
                 () = &mut recheck, if is_held => is_held = false,
-                Some(greeted) = greetings.next() => {
+                Some(greeted) = greetings.next(), if !greetings.is_empty() => {
                     let Some(greeted): Option<Greeted> = Option::flatten(greeted) else { continue };
                     if greeted.hello.is_empty() {
                         handshakes.push(shake(greeted));
@@ -111,7 +112,7 @@ impl Listener {
                     }
                 },
                 () = &mut pause, if is_paused => is_paused = false,
-                Some(_) = reroutings.next() => {}
+                Some(_) = reroutings.next(), if !reroutings.is_empty() => {}
                 Some(returned) = returned.recv(), if reroutings.len() < self.bounds.handshakes => {
                     reroutings.push(catch_in(budget.meter(self.reroute(returned, &returns))));
                 }

@@ -192,6 +192,7 @@ impl Node {
             services: Arc::downgrade(services),
             budgets: services.budgets.clone(),
             stores: Arc::downgrade(&self.stores),
+            new_segments: self.stores.shards.new_segments(),
             data: self.config.node.data_dir.clone(),
             disk_bytes: u64::MAX.into(),
         };

@@ -31,6 +31,7 @@ pub(super) struct QueueHost {
     pub budgets: Arc<Budgets>,
     /// Weak, because the log is locked until it is dropped.
     pub stores: Weak<Stores>,
+    pub new_segments: watch::Receiver<()>,
     pub data: PathBuf,
     /// The size of the disk when it was last looked at, bytes.
     pub disk_bytes: AtomicU64,
@@ -100,6 +101,10 @@ impl FeedsHost for QueueHost {
 
     fn log_bytes(&self) -> u64 {
         self.stores.upgrade().map_or(0, |stores| stores.shards.stats().bytes)
+    }
+
+    fn new_segments(&self) -> watch::Receiver<()> {
+        self.new_segments.clone()
     }
 
     fn unqueued_bytes(&self) -> BTreeMap<BrokerId, u64> {

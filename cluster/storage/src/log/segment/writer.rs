@@ -294,6 +294,7 @@ impl Writer {
         self.promise(self.next_batch)?;
         (self.header, self.file, self.start, self.end, self.length) = (header, file.clone(), end, end, end);
         self.shared.state.lock().segments.insert(header.segment, Segment { file, len: end, live: 0 });
+        self.shared.new_segments.send_replace(());
         Ok(())
     }
 
