@@ -74,7 +74,7 @@ pub struct Tenants {
     quota: Box<dyn Quota>,
     budget: Option<Arc<dyn MemoryBudget>>,
     /// Whether the disk of any node is at its reserve. The budget knows only this node's.
-    pub is_any_disk_full: bool,
+    is_any_disk_full: bool,
 }
 
 impl Index<TenantIndex> for Tenants {
@@ -317,6 +317,11 @@ impl Tenants {
     /// Takes the memory for what tenants keep from the node's budget.
     pub fn share_budget(&mut self, budget: Arc<dyn MemoryBudget>) {
         self.budget = Some(budget);
+    }
+
+    /// The disk of some node is at its reserve, or none is any more.
+    pub fn set_any_disk_full(&mut self, is_full: bool) {
+        self.is_any_disk_full = is_full;
     }
 
     /// Checks that the tenant has room for a new subscription of `filter`, with so many `consumers`.

@@ -286,8 +286,9 @@ fn the_disk_must_hold_the_large_wills_of_connected_clients() {
     let mut footprint = Footprint::default();
     let refused = (0..100).position(|n| {
         footprint.update(&w.shard.state().view(), |broker, before, now| budgets.book_stored(broker, before, now));
-        let connect = Connect { will: with_large_will("", 0).will, ..Connect::new(Version::V5, &format!("c{n}")) };
-        try_to_connect(&mut w, World::admitted(&format!("c{n}")), connect).1 == ReasonCode::QUOTA_EXCEEDED
+        let client = format!("c{n}");
+        let connect = Connect { will: with_large_will("", 0).will, ..Connect::new(Version::V5, client.as_str()) };
+        try_to_connect(&mut w, World::admitted(&client), connect).1 == ReasonCode::QUOTA_EXCEEDED
     });
     assert_eq!(refused, Some(7));
     w.connect(Version::V5, "without a will");
