@@ -214,8 +214,8 @@ pub fn disk_low_watermark(size: u64) -> u64 {
 /// While the disk of any node is at its reserve, a broker's sessions may grow only to this much memory, bytes.
 pub const SESSION_BYTES_ON_FULL_DISK: usize = 16 << 20;
 
-/// When a disk runs low, the brokers that store the most are refused first. A broker that stores fewer bytes than
-/// this is never one of them.
+/// When a disk runs low, the brokers that store the most are refused first. Brokers that store less than this many
+/// bytes are refused only when the disk has reached its reserve.
 pub const SMALL_BROKER_BYTES: u64 = 1 << 20;
 /// A worker remembers at least so many open QoS 2 handshakes of a broker's publishers, and at most twice as many.
 pub const DELIVERED_HANDSHAKES: usize = 1 << 15;

@@ -39,7 +39,7 @@ impl LogAllowance {
         self.snapshot_bytes(shards) / 4
     }
 
-    /// The bytes that one worker may have on their way into queues. They are written whatever the disk holds by then.
+    /// The bytes that one worker may have on their way into queues. They are written even if the disk fills up meanwhile.
     pub fn bytes_in_flight(self) -> u64 {
         self.reserve / 32
     }
@@ -51,7 +51,7 @@ impl LogAllowance {
     }
 }
 
-/// A node's disk at one moment, in bytes. Sessions are given by the memory that they count for.
+/// A node's disk at one moment, in bytes. The methods take the size of sessions as their charge to `limits.session_mib`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskRoom {
     /// The size of the disk.

@@ -319,7 +319,7 @@ impl Tenants {
         self.budget = Some(budget);
     }
 
-    /// The disk of some node is at its reserve, or none is any more.
+    /// Records whether the disk of any node is at its reserve.
     pub fn set_any_disk_full(&mut self, is_full: bool) {
         self.is_any_disk_full = is_full;
     }
@@ -367,7 +367,7 @@ impl Tenants {
         }
     }
 
-    /// See [`MemoryBudget::check_storing`]. There is always room for nothing more.
+    /// See [`MemoryBudget::check_storing`]. It also considers the disks of other nodes, and never refuses 0 bytes.
     pub fn check_storing(&self, broker: BrokerId, owner: Option<Owner>, more: usize) -> Result<(), Lacking> {
         let Some(budget) = self.budget.as_deref().filter(|_| more > 0) else { return Ok(()) };
         budget.check_storing(broker, owner, more)?;

@@ -158,12 +158,7 @@ fn a_small_page_of_retained_messages_waits_until_the_disk_has_room() {
 
 #[test]
 fn a_page_that_waits_for_the_disk_does_not_hold_up_a_subscription_with_qos_0() {
-    let ((mut w, conn, nonce), table) = (with_session(), retained::table(&[("queued", None)]));
-    let page = table.page(B, "queued", None, w.view.wall, Pages { messages: 9, bytes: 999, steps: 9 });
-    let full_disk = Refusals { full_shards: [GroupId(1)].into(), ..Refusals::default() };
-    w.step(Input::Feed(&FeedEvent::Refusals(Arc::new(full_disk))));
-    begin_read(&mut w, conn, nonce, "queued");
-    w.step(Input::Retained { conn, filter: "queued", page });
+    let (mut w, conn, nonce) = with_read_waiting_for_disk("queued");
     let effects = w.subscribe(conn, "direct", QoS::AtMostOnce);
     let [Effect::Subscribe { token, .. }, Effect::Persist(changes)] = &effects[..] else { panic!("{effects:?}") };
     w.step(Input::Barrier { token: *token, seen: true });
@@ -173,15 +168,21 @@ fn a_page_that_waits_for_the_disk_does_not_hold_up_a_subscription_with_qos_0() {
 
 #[test]
 fn a_read_that_waits_for_the_disk_ends_with_its_subscription() {
-    let ((mut w, conn, nonce), table) = (with_session(), retained::table(&[("t", None)]));
-    let page = table.page(B, "t", None, w.view.wall, Pages { messages: 9, bytes: 999, steps: 9 });
-    let full_disk = Refusals { full_shards: [GroupId(1)].into(), ..Refusals::default() };
-    w.step(Input::Feed(&FeedEvent::Refusals(Arc::new(full_disk))));
-    begin_read(&mut w, conn, nonce, "t");
-    w.step(Input::Retained { conn, filter: "t", page });
+    let (mut w, conn, _) = with_read_waiting_for_disk("t");
     let unsubscribe = Unsubscribe { packet_id: id(9), filters: vec!["t".into()], user_properties: Vec::new() };
     w.packet(conn, Version::V5, &Packet::Unsubscribe(unsubscribe));
     assert!(!w.core.clients.served(conn).expect("is connected").is_reading("t"));
+}
+
+/// A session has subscribed to `topic`, whose retained message has been read while a disk is full.
+fn with_read_waiting_for_disk(topic: &str) -> (World, ConnKey, Nonce) {
+    let ((mut w, conn, nonce), table) = (with_session(), retained::table(&[(topic, None)]));
+    let page = table.page(B, topic, None, w.view.wall, Pages { messages: 9, bytes: 999, steps: 9 });
+    let full_disk = Refusals { full_shards: [GroupId(1)].into(), ..Refusals::default() };
+    w.step(Input::Feed(&FeedEvent::Refusals(Arc::new(full_disk))));
+    begin_read(&mut w, conn, nonce, topic);
+    w.step(Input::Retained { conn, filter: topic, page });
+    (w, conn, nonce)
 }
 
 fn retained_message_waits_for_disk(topic: &str) {
