@@ -28,7 +28,7 @@ use self::shares::Shares;
 use self::stored::StoredShares;
 use self::unauthenticated::Unauthenticated;
 pub(crate) use self::worker::WorkerBudget;
-use crate::core::{Lacking, MemoryBudget};
+use crate::core::{Addition, Lacking, MemoryBudget};
 use crate::identities::ByIdentity;
 
 /// What a connection over TCP takes before anything is read, bytes.
@@ -118,7 +118,7 @@ impl Budgets {
 
     /// Whether this node's replicas may store more for `broker`.
     pub fn has_room_for_sessions(&self, broker: BrokerId) -> bool {
-        self.stored.lock().check(broker, None, 1).is_ok()
+        self.stored.lock().check(broker, None, Addition::Bytes(1)).is_ok()
     }
 
     /// The node has measured its disk, which must hold what the replicas store.
@@ -131,12 +131,13 @@ impl Budgets {
         self.stored.lock().disk
     }
 
-    /// What this node's replicas store for all brokers, bytes.
-    pub fn stored_bytes(&self) -> u64 {
-        self.stored.lock().total()
+    /// Of so many `free` bytes on that disk, those that the stored sessions will not need.
+    pub fn free_beside_sessions(&self, free: u64) -> u64 {
+        let stored = self.stored.lock();
+        DiskRoom { free, ..stored.disk }.free_beside(stored.total())
     }
 
-    /// The brokers for which they store 1 MiB or more, with their bytes.
+    /// The brokers for which this node's replicas store 1 MiB or more, with their bytes.
     pub fn storing_most(&self) -> Vec<(BrokerId, usize)> {
         self.stored.lock().large()
     }
@@ -184,8 +185,8 @@ impl MemoryBudget for Budgets {
         self.shares.lock().has_room_to_keep(Payer::Broker(broker), more + reserve(own))
     }
 
-    fn check_storing(&self, broker: BrokerId, owner: Option<Owner>, more: usize) -> Result<(), Lacking> {
-        self.stored.lock().check(broker, owner, more)
+    fn check_storing(&self, broker: BrokerId, owner: Option<Owner>, addition: Addition) -> Result<(), Lacking> {
+        self.stored.lock().check(broker, owner, addition)
     }
 
     fn stored_for(&self, broker: BrokerId) -> usize {

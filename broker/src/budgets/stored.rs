@@ -8,7 +8,7 @@ use rookery_shard::worker_api::Owner;
 
 use super::shares::{Holders, Shares};
 use super::{Fill, Payer};
-use crate::core::Lacking;
+use crate::core::{Addition, Lacking};
 use crate::identities::ByIdentity;
 
 #[derive(Debug)]
@@ -42,14 +42,26 @@ impl StoredShares {
         self.brokers.large()
     }
 
-    /// Checks that a session of `owner` may store `more` bytes.
-    pub fn check(&self, broker: BrokerId, owner: Option<Owner>, more: usize) -> Result<(), Lacking> {
-        let (payer, more) = (Payer::Broker(broker), more + self.left_to_others(broker, owner));
-        if !self.brokers.has_room_to_store(payer, more) {
-            return Err(Lacking::Memory);
+    /// Checks that a session of `owner` may store this.
+    pub fn check(&self, broker: BrokerId, owner: Option<Owner>, addition: Addition) -> Result<(), Lacking> {
+        let (payer, held, left) = (Payer::Broker(broker), self.held(broker), self.left_to_others(broker, owner));
+        let (has_memory, has_disk) = match addition {
+            Addition::Bytes(more) => (
+                self.brokers.has_room_to_store(payer, more + left, 0),
+                self.disk.holds(self.total() + (more + left) as u64, (held + more + left) as u64),
+            ),
+            // Wills get half of the memory that sessions must leave free. Otherwise new sessions would take the room that
+            // offline clients need to return.
+            Addition::SmallWill(more) => (
+                self.brokers.has_room_to_store(payer, more + left, reserve(held) / 2),
+                self.disk.holds_small_will(self.total() + more as u64, (held + more) as u64),
+            ),
+        };
+        match (has_memory, has_disk) {
+            (false, _) => Err(Lacking::Memory),
+            (true, false) => Err(Lacking::Disk),
+            (true, true) => Ok(()),
         }
-        let fits = self.disk.holds(self.total() + more as u64, (self.held(broker) + more) as u64);
-        if fits { Ok(()) } else { Err(Lacking::Disk) }
     }
 
     /// What `owner` must leave to the broker's other identities.
@@ -61,7 +73,9 @@ impl StoredShares {
     /// The budget is exhausted as soon as one identity is refused.
     pub fn fill(&self) -> Fill {
         self.brokers.fill("session", |_, payer, more| match payer {
-            Payer::Broker(broker) => self.check(broker, self.identities.largest(broker), more) != Err(Lacking::Memory),
+            Payer::Broker(broker) => {
+                self.check(broker, self.identities.largest(broker), Addition::Bytes(more)) != Err(Lacking::Memory)
+            }
             Payer::Account(_) | Payer::Cluster => true,
         })
     }

@@ -6,14 +6,14 @@ use rookery_base::ids::{Epoch, Nonce};
 use rookery_shard::footprint;
 use rookery_shard::worker_api::{ClaimEvent, ClaimRefusal, ClaimRequest, ClaimWill, Leave, QueueState, SessionGrant};
 
-use super::clients::{Client, Clients, Credentials, Durable};
+use super::clients::{ClaimedWill, Client, Clients, Credentials, Durable};
 use super::end::NO_MEMORY;
 use super::gates::{GateId, Waiting};
 use super::home::CUT_OFF;
 use super::parking::Parked;
 use super::read::Fault;
 use super::refusals::OTHER_OWNER;
-use super::tenants::{of_session, of_will};
+use super::tenants::{Addition, Lacking, of_session, of_will};
 use super::view::Principal;
 use super::will::birth::BirthTopic;
 use super::will::owner;
@@ -42,6 +42,10 @@ fn more_for_will(clients: &Clients, admitted: &Admitted, bytes: usize) -> usize 
         0 => 0,
         needed => needed.saturating_sub(of_will(clients.will_bytes_of(admitted))),
     }
+}
+
+fn no_room(lacking: Lacking) -> Ending {
+    Ending::with(ReasonCode::QUOTA_EXCEEDED, lacking.text())
 }
 
 impl Core {
@@ -151,11 +155,8 @@ impl Core {
         }
         // The connection is counted before its claim, which ends the client's connection at any node.
         let for_will = more_for_will(&self.clients, &admitted, will_bytes);
-        let in_shard = if for_will == 0 { 0 } else { footprint::of_connected_will(will_bytes) };
         let refusal = if !self.tenants.may_keep(broker, ownership.owner, for_will) {
             Some(NO_MEMORY)
-        } else if let Some(ending) = self.refusal_to_store(&admitted, in_shard) {
-            Some(ending)
         } else if !self.tenants.take_connection(&admitted) {
             Some(TOO_MANY_CONNECTIONS)
         } else {
@@ -165,7 +166,9 @@ impl Core {
             self.note_refused_connect(key, Some(broker), &client, ending);
             return self.fault(key, Fault::Refuse(ending, version), out);
         }
-        let Some(nonce) = self.clients.claim(now, key, self.worker, admitted, will_bytes, watched.is_some()) else {
+        let lacking = will.as_ref().and_then(|will| self.lacking_for_will(&admitted, will, session_expiry));
+        let claimed_will = ClaimedWill { bytes: will_bytes, lacking };
+        let Some(nonce) = self.clients.claim(now, key, self.worker, admitted, claimed_will, watched.is_some()) else {
             return self.stats.impossible("a claim for a connect that was not checked");
         };
         let worker = self.worker;
@@ -177,6 +180,7 @@ impl Core {
             clean_start,
             session_expiry,
             will,
+            may_add_will: lacking.is_none(),
             watched,
             patient: true,
             epoch_at_arrival,
@@ -242,7 +246,7 @@ impl Core {
         // Other clients may have taken the memory since the CONNECT was checked.
         let is_new_session = grant.is_some_and(|grant| !grant.present);
         let for_session = if is_new_session { of_session(&admitted.client) } else { 0 };
-        let will_bytes = self.clients.claimed_will_bytes(key);
+        let will_bytes = self.clients.claimed_will(key).bytes;
         let more = for_session + more_for_will(&self.clients, admitted, will_bytes);
         // The token may have been revoked since it was checked (P2). The reason code from `admits` is for DISCONNECT
         // and not always valid in CONNACK, so it is not used here.
@@ -253,7 +257,8 @@ impl Core {
         } else if !self.tenants.may_keep(admitted.broker, admitted.ownership.owner, more) {
             Some(NO_MEMORY)
         } else if is_new_session {
-            self.refusal_to_store(admitted, footprint::of_session(&admitted.client))
+            let session = Addition::Bytes(footprint::of_session(&admitted.client));
+            self.tenants.check_storing(admitted.broker, admitted.ownership.owner, session).err().map(no_room)
         } else {
             None
         };
@@ -289,10 +294,11 @@ impl Core {
         true
     }
 
-    /// `None` if the shards have room for `more` bytes of this client.
-    fn refusal_to_store(&self, admitted: &Admitted, more: usize) -> Option<Ending> {
-        let lacking = self.tenants.check_storing(admitted.broker, admitted.ownership.owner, more).err()?;
-        Some(Ending::with(ReasonCode::QUOTA_EXCEEDED, lacking.text()))
+    /// `None` if the shards have room for this will. Only the client's shard knows whether it replaces a stored one.
+    fn lacking_for_will(&self, admitted: &Admitted, will: &ClaimWill, session_expiry: u32) -> Option<Lacking> {
+        let addition = Addition::of_will(will.message.len(), will.delay > 0 && session_expiry > 0)?;
+        let checked = self.tenants.check_storing(admitted.broker, admitted.ownership.owner, addition);
+        checked.err().filter(|_| self.feeds.bounds_wills())
     }
 
     fn claim_refused(&mut self, nonce: Nonce, why: ClaimRefusal, out: &mut Vec<Effect>) {
@@ -305,6 +311,7 @@ impl Core {
                 Ending::with(ReasonCode::SERVER_UNAVAILABLE, "too few nodes are reachable to accept the client")
             }
             ClaimRefusal::OtherOwner => OTHER_OWNER,
+            ClaimRefusal::NoRoomForWill => no_room(self.clients.claimed_will(key).lacking.unwrap_or(Lacking::Memory)),
             ClaimRefusal::TooFast => {
                 Ending::with(ReasonCode::CONNECTION_RATE_EXCEEDED, "this client ID is taken over too often")
             }

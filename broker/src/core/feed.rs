@@ -106,6 +106,11 @@ impl Feeds {
         self.sharding.level() >= Level::BIRTH_MESSAGES
     }
 
+    /// Whether shards can refuse a will for which its broker has no room.
+    pub fn bounds_wills(&self) -> bool {
+        self.sharding.level() >= Level::BOUNDED_WILLS
+    }
+
     pub fn refusals(&self) -> &Refusals {
         &self.refusals
     }

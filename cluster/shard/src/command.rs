@@ -300,6 +300,8 @@ pub enum Refusal {
     OtherOwner,
     /// The broker is in the pause of a move. Since level 14.
     Moving,
+    /// The broker has no room for the claim's will. Since level 14.
+    NoRoomForWill,
 }
 
 /// What the driver on the leader should do at once. A lost effect costs time, never safety: revocations stay in

@@ -20,7 +20,7 @@ const WILDCARD_BYTES: usize = 32;
 const MEMBER_BYTES: usize = 1 << 10;
 /// The entry and the timer of a will.
 const WILL_BYTES: usize = 256;
-/// While its client is connected, a will up to this size is covered by the limit of connections.
+/// A will up to this size is covered by the limit of connections, unless it can outlast its connection.
 pub const SMALL_WILL_BYTES: usize = 1 << 10;
 
 /// A session without filters.
@@ -49,9 +49,9 @@ pub fn of_will(bytes: usize) -> usize {
     WILL_BYTES + COPIES * bytes
 }
 
-/// A will of this size whose client is connected.
-pub fn of_connected_will(bytes: usize) -> usize {
-    if bytes > SMALL_WILL_BYTES { of_will(bytes) } else { 0 }
+/// A will of this size whose client is connected. A delayed one counts already, because nothing can refuse it later.
+pub fn of_connected_will(bytes: usize, is_delayed: bool) -> usize {
+    if is_delayed || bytes > SMALL_WILL_BYTES { of_will(bytes) } else { 0 }
 }
 
 /// What one replica holds for a broker.

@@ -183,15 +183,27 @@ pub enum Proposal {
     },
     /// The queue of the connection's session gets only messages that `rights` allow. Since level 14.
     Restrict { key: ClaimKey, nonce: Nonce, epoch: Epoch, rights: ReadRights },
+    /// Like [`Proposal::OwnedClaim`], but refused unless the will replaces one that the shard stores. Since level 14.
+    ClaimReplacingWill {
+        key: ClaimKey,
+        nonce: Nonce,
+        clean_start: bool,
+        session_expiry: u32,
+        heard: Epoch,
+        will: Will,
+        connection: Option<Bytes>,
+        ownership: Ownership,
+    },
 }
 
 impl Proposal {
     /// If this is a claim: the last epoch that its node had heard of.
     pub fn heard_mut(&mut self) -> Option<&mut Epoch> {
         match self {
-            Self::Claim { heard, .. } | Self::WatchedClaim { heard, .. } | Self::OwnedClaim { heard, .. } => {
-                Some(heard)
-            }
+            Self::Claim { heard, .. }
+            | Self::WatchedClaim { heard, .. }
+            | Self::OwnedClaim { heard, .. }
+            | Self::ClaimReplacingWill { heard, .. } => Some(heard),
             _ => None,
         }
     }
@@ -203,6 +215,7 @@ impl Proposal {
             Self::Claim { key, .. }
             | Self::WatchedClaim { key, .. }
             | Self::OwnedClaim { key, .. }
+            | Self::ClaimReplacingWill { key, .. }
             | Self::Release { key, .. }
             | Self::Abandon { key, .. }
             | Self::Renew { key, .. }
@@ -274,6 +287,28 @@ impl ShardState {
                 let claim = Claim { by: by(nonce), clean_start, session_expiry, owner: ownership.owner };
                 self.proposed_claim(&key, claim, ClaimTerms { heard, will, connection, ownership, limits }, out)
             }
+            Proposal::ClaimReplacingWill {
+                key,
+                nonce,
+                clean_start,
+                session_expiry,
+                heard,
+                will,
+                connection,
+                ownership,
+            } => {
+                // A claim that waits is proposed again, and by then its own will may have replaced the old one.
+                if self.standing(&key, by(nonce)).is_none() && !self.replaces_will(&key, &will, session_expiry) {
+                    return Outcome::Refused(Refusal::NoRoomForWill);
+                }
+                let claim = Claim { by: by(nonce), clean_start, session_expiry, owner: ownership.owner };
+                self.proposed_claim(
+                    &key,
+                    claim,
+                    ClaimTerms { heard, will: Some(will), connection, ownership, limits },
+                    out,
+                )
+            }
             Proposal::Release { key, nonce, epoch, leave } => {
                 self.release(&key, by(nonce), Some(epoch), Some(leave), out)
             }
@@ -307,6 +342,7 @@ impl ShardState {
             Proposal::Claim { key, nonce, .. }
             | Proposal::WatchedClaim { key, nonce, .. }
             | Proposal::OwnedClaim { key, nonce, .. }
+            | Proposal::ClaimReplacingWill { key, nonce, .. }
             | Proposal::Renew { key, nonce, .. } => self.standing(key, Claimant { incarnation, nonce: *nonce }),
             Proposal::Recall { key, nonce, after } => {
                 Some(self.recall(key, Claimant { incarnation, nonce: *nonce }, after.as_ref()))

@@ -218,6 +218,7 @@ fn broker_of(what: &Proposal) -> BrokerId {
         | Proposal::Describe { key, .. }
         | Proposal::WatchedClaim { key, .. }
         | Proposal::OwnedClaim { key, .. }
+        | Proposal::ClaimReplacingWill { key, .. }
         | Proposal::Report { key, .. }
         | Proposal::Progress { key, .. }
         | Proposal::Share { key, .. }

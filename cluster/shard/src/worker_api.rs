@@ -250,6 +250,9 @@ pub struct ClaimRequest {
     pub session_expiry: u32,
     /// The client's will.
     pub will: Option<ClaimWill>,
+    /// `false` if the broker has no room for the will. Then it may only replace one that the shard stores for this client.
+    /// That needs level 14.
+    pub may_add_will: bool,
     /// If the shard is to make client events: the description of the connection, encoded by the broker.
     pub watched: Option<Bytes>,
     /// Whether it may wait up to `limits::CLAIM_TIMEOUT_IN_STORM`. Then the worker must abandon it when nobody waits.

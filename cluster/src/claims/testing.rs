@@ -383,6 +383,7 @@ impl WorkerPort for Mailbox {
 /// The claim of a client without a session or a will.
 pub fn request(client: &str, nonce: u64) -> ClaimRequest {
     ClaimRequest {
+        may_add_will: true,
         patient: true,
         epoch_at_arrival: None,
         broker: BROKER,

@@ -185,9 +185,9 @@ pub(super) fn notice_to_wire(notice: &Notice) -> wire::Notice {
         NoticeKind::Refused(Refusal::Superseded) => (Kind::Superseded, Epoch(0)),
         NoticeKind::Refused(Refusal::TooFast) => (Kind::TooFast, Epoch(0)),
         NoticeKind::Refused(Refusal::Expired | Refusal::Moving) => (Kind::Expired, Epoch(0)),
-        NoticeKind::Refused(Refusal::QuotaExceeded | Refusal::EventsBehind | Refusal::OtherOwner) => {
-            (Kind::Full, Epoch(0))
-        }
+        NoticeKind::Refused(
+            Refusal::QuotaExceeded | Refusal::EventsBehind | Refusal::OtherOwner | Refusal::NoRoomForWill,
+        ) => (Kind::Full, Epoch(0)),
         NoticeKind::Refused(Refusal::Outdated) => (Kind::Outdated, Epoch(0)),
     };
     let session = match notice.kind {

@@ -11,7 +11,7 @@ use rookery_base::ids::{BrokerId, Epoch, GroupId, SessionId, SessionName};
 use rookery_base::limits::PUBLISH_TIMEOUT;
 use rookery_base::quota::{Limits, Quota};
 use rookery_broker::budgets::Budgets;
-use rookery_broker::core::MemoryBudget as _;
+use rookery_broker::core::{Addition, MemoryBudget as _};
 use rookery_broker::mqtt::codec::{Connack, ReasonCode};
 use rookery_broker::mqtt::session::CLAIM;
 use rookery_edge::local::Refused;
@@ -62,7 +62,7 @@ fn has_memory(budgets: &Budgets, broker: BrokerId, action: &NoteAction) -> bool 
         // The others end something, or record what a connection has done.
         _ => true,
     };
-    is_admitted || budgets.check_storing(broker, None, footprint::of_note(bytes)).is_ok()
+    is_admitted || budgets.check_storing(broker, None, Addition::Bytes(footprint::of_note(bytes))).is_ok()
 }
 
 impl Hubs {

@@ -8,7 +8,7 @@ use rookery_base::clock::Moment;
 use rookery_base::ids::{BrokerId, Nonce, WorkerId};
 use rookery_shard::worker_api::cut;
 
-use super::connection::{Claiming, Phase, Resuming};
+use super::connection::{ClaimedWill, Claiming, Phase, Resuming};
 use super::{Client, Clients};
 use crate::core::keys::ConnKey;
 use crate::core::view::{Admitted, Applicant, AuthRequest, Passed};
@@ -205,7 +205,7 @@ impl Clients {
         key: ConnKey,
         worker: WorkerId,
         admitted: Admitted,
-        will_bytes: usize,
+        will: ClaimedWill,
         watched: bool,
     ) -> Option<Nonce> {
         let nonce = self.new_nonce(worker);
@@ -213,7 +213,7 @@ impl Clients {
         match mem::replace(&mut conn.phase, Phase::Closing) {
             Phase::Authenticating(connect) => {
                 conn.presence = None;
-                let claiming = Claiming { connect, admitted, nonce, will_bytes, since: now };
+                let claiming = Claiming { connect, admitted, nonce, will, since: now };
                 conn.phase = Phase::Claiming(Box::new(claiming));
                 conn.watched = watched;
             }
@@ -226,11 +226,11 @@ impl Clients {
         Some(nonce)
     }
 
-    /// The size of the will in the connection's claim.
-    pub fn claimed_will_bytes(&self, key: ConnKey) -> usize {
+    /// The will in the connection's claim.
+    pub fn claimed_will(&self, key: ConnKey) -> ClaimedWill {
         match self.conn(key).map(|conn| &conn.phase) {
-            Some(Phase::Claiming(claiming)) => claiming.will_bytes,
-            _ => 0,
+            Some(Phase::Claiming(claiming)) => claiming.will,
+            _ => ClaimedWill::default(),
         }
     }
 

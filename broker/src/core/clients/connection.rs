@@ -10,6 +10,7 @@ use rookery_base::limits::USUAL_PACKET_BYTES;
 
 use super::client::{Client, PENDING_ANSWERS};
 use crate::core::keys::{ConnKey, FOR_TURN, RouteIndex};
+use crate::core::tenants::Lacking;
 use crate::core::view::{Admitted, Transport};
 use crate::mqtt::codec::{Connect, PacketType, packet_len};
 use crate::mqtt::session::{OutBuffer, Tolerance};
@@ -99,9 +100,17 @@ pub(super) struct Claiming {
     pub connect: Box<Connect>,
     pub admitted: Admitted,
     pub nonce: Nonce,
-    /// The size of the will in the claim.
-    pub will_bytes: usize,
+    pub will: ClaimedWill,
     pub since: Moment,
+}
+
+/// The will in a claim.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ClaimedWill {
+    /// Its size. 0 without a will.
+    pub bytes: usize,
+    /// Why it may only replace a will that the shard stores.
+    pub lacking: Option<Lacking>,
 }
 
 /// A client whose session is being resumed.

@@ -69,6 +69,7 @@ impl Core {
             session_expiry: 0,
             will: None,
             watched: None,
+            may_add_will: true,
             patient: false,
             epoch_at_arrival: None,
             ownership: Default::default(),

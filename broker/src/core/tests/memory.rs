@@ -176,8 +176,12 @@ fn large_wills_count_until_their_clients_are_gone() {
 }
 
 fn with_large_will(client: &str, delay: u32) -> Connect {
+    with_will(client, 30_000, delay)
+}
+
+fn with_will(client: &str, bytes: usize, delay: u32) -> Connect {
     let (qos, retain, properties) = Default::default();
-    let will = Will { topic: "w".into(), payload: vec![0; 30_000].into(), qos, retain, delay: Some(delay), properties };
+    let will = Will { topic: "w".into(), payload: vec![0; bytes].into(), qos, retain, delay: Some(delay), properties };
     let mut connect = Connect { will: Some(will), clean_start: false, ..Connect::new(Version::V5, client) };
     connect.properties.session_expiry = Some(1000);
     connect
@@ -220,6 +224,34 @@ fn try_to_connect(w: &mut World, admitted: Admitted, connect: Connect) -> (ConnK
     (conn, connack(w, conn))
 }
 
+/// Books the world's shard in a budget, of which a lone broker gets 700 kB.
+struct Replica(Arc<Budgets>, Footprint);
+
+impl Replica {
+    fn of(w: &mut World) -> Self {
+        let holders = Arc::new(|broker| rookery_base::quota::Holder::NODE.broker(broker));
+        let budgets = Budgets::shared_by(holders, 0, usize::MAX, 800_000);
+        w.core.share_budget(budgets.clone());
+        Self(budgets, Footprint::default())
+    }
+
+    fn book(&mut self, w: &World) {
+        self.1.update(&w.shard.state().view(), |broker, before, now| self.0.book_stored(broker, before, now));
+    }
+
+    /// Connects a client, and returns its connection unless it is refused.
+    fn admit(&mut self, w: &mut World, connect: Connect) -> Option<ConnKey> {
+        self.book(w);
+        match try_to_connect(w, World::admitted(&connect.client_id), connect) {
+            (_, ReasonCode::QUOTA_EXCEEDED) => None,
+            (conn, reason) => {
+                assert_eq!(reason, ReasonCode::SUCCESS);
+                Some(conn)
+            }
+        }
+    }
+}
+
 /// Lets clients connect, subscribe and leave until one is refused, with 700 kB for their sessions. Returns how many were served.
 fn visit_until_refused(w: &mut World, connect: impl Fn(&str) -> Connect, filter: &str) -> Option<usize> {
     visit_as(w, None, connect, filter)
@@ -227,12 +259,9 @@ fn visit_until_refused(w: &mut World, connect: impl Fn(&str) -> Connect, filter:
 
 /// The same for the clients of one identity.
 fn visit_as(w: &mut World, owner: Option<Owner>, connect: impl Fn(&str) -> Connect, filter: &str) -> Option<usize> {
-    let holders = Arc::new(|broker| rookery_base::quota::Holder::NODE.broker(broker));
-    let budgets = Budgets::shared_by(holders, 0, usize::MAX, 800_000);
-    w.core.share_budget(budgets.clone());
-    let mut footprint = Footprint::default();
+    let mut replica = Replica::of(w);
     (0..2000).position(|n| {
-        footprint.update(&w.shard.state().view(), |broker, before, now| budgets.book_stored(broker, before, now));
+        replica.book(w);
         let client = format!("{}{n:04}", owner.map_or(0, Owner::get));
         let ownership = Ownership { owner, ..Ownership::default() };
         let (conn, reason) = try_to_connect(w, Admitted { ownership, ..World::admitted(&client) }, connect(&client));
@@ -279,6 +308,26 @@ fn delayed_wills_count_until_their_sessions_end() {
 }
 
 #[test]
+fn small_delayed_wills_get_half_of_what_sessions_leave_and_their_clients_can_return() {
+    let mut w = World::new();
+    let connect = |client: &str| Connect { client_id: client.into(), ..sessions::durable(false) };
+    let sessions = visit_until_refused(&mut w, connect, "f").expect("the share is used up");
+    let mut replica = Replica::of(&mut w);
+    let mut admit =
+        |w: &mut World, n: usize, bytes, delay| replica.admit(w, with_will(&format!("0{n:04}"), bytes, delay));
+
+    let online = Vec::from_iter((0..sessions).map_while(|n| admit(&mut w, n, 900, 600)));
+    assert_eq!(online.len(), 22, "a sixteenth more than the sessions");
+    w.run(Input::Closed { conn: online[0] });
+    assert!(admit(&mut w, 0, 1000, 600).is_none(), "larger than the waiting will");
+    assert!(admit(&mut w, 0, 900, 600).is_some(), "replaces the waiting will");
+    assert!(admit(&mut w, 1, 900, 600).is_some(), "replaces the will of the current connection");
+    let undelayed = admit(&mut w, 100, 900, 0).expect("a will without a delay does not count");
+    assert!(admit(&mut w, 100, 900, 600).is_none(), "and so leaves no room for a delayed one");
+    assert_eq!(w.sent(undelayed, Version::V5), [], "a refused client displaces nobody");
+}
+
+#[test]
 fn the_disk_must_hold_the_large_wills_of_connected_clients() {
     let (mut w, budgets) = world_that_keeps(100 << 20);
     // The broker must leave 1,152 KiB free, and each will needs 118 KiB.
@@ -305,6 +354,8 @@ fn only_a_broker_with_few_sessions_gets_more_while_another_nodes_disk_is_full() 
     assert_eq!(new_session(&mut w, "a"), ReasonCode::SUCCESS);
     budgets.book_stored(B, Stored::default(), Stored { bytes: 16 << 20, largest: None });
     assert_eq!(new_session(&mut w, "b"), ReasonCode::QUOTA_EXCEEDED);
+    let returning = try_to_connect(&mut w, World::admitted("a"), with_will("a", 100, 600));
+    assert_eq!(returning.1, ReasonCode::SUCCESS);
     w.step(Input::Feed(&FeedEvent::Refusals(Arc::default())));
     assert_eq!(new_session(&mut w, "b"), ReasonCode::SUCCESS);
 }

@@ -90,8 +90,8 @@ pub(crate) struct Attached {
 impl Attached {
     /// The [`footprint`] of its wills.
     pub(crate) fn memory(&self) -> usize {
-        let own = self.will.as_ref().map_or(0, |will| footprint::of_connected_will(will.message.len()));
-        own + self.forestalled.as_ref().map_or(0, DueWill::memory)
+        let of_own = |will: &Will| footprint::of_connected_will(will.message.len(), will.is_delayed(self.expiry));
+        self.will.as_ref().map_or(0, of_own) + self.forestalled.as_ref().map_or(0, DueWill::memory)
     }
 }
 

@@ -45,6 +45,8 @@ pub enum ClaimRefusal {
     EventsBehind,
     /// Another identity has a connection or a session with this client ID.
     OtherOwner,
+    /// See [`ClaimRequest::may_add_will`](super::ClaimRequest::may_add_will): CONNACK 0x97.
+    NoRoomForWill,
 }
 
 impl From<Refusal> for ClaimRefusal {
@@ -56,6 +58,7 @@ impl From<Refusal> for ClaimRefusal {
             Refusal::TooFast => Self::TooFast,
             Refusal::Expired | Refusal::Moving => Self::Unavailable,
             Refusal::QuotaExceeded => Self::QuotaExceeded,
+            Refusal::NoRoomForWill => Self::NoRoomForWill,
             Refusal::EventsBehind => Self::EventsBehind,
         }
     }

@@ -26,6 +26,9 @@ pub(super) fn bytes_of(proposal: &Proposal) -> usize {
         | Proposal::OwnedClaim { key, will, connection: Some(connection), .. } => {
             key.client.len() + will.as_ref().map_or(0, |will| will.message.len()) + connection.len()
         }
+        Proposal::ClaimReplacingWill { key, will, connection, .. } => {
+            key.client.len() + will.message.len() + connection.as_ref().map_or(0, |it| it.len())
+        }
         Proposal::Report { key, report: Report::Connected(details) | Report::Disconnected(details), .. } => {
             key.client.len() + details.len()
         }

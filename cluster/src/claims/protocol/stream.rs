@@ -385,6 +385,7 @@ fn bounded(command: Command, limits: impl Fn(&ClaimKey) -> Option<ShardLimits>) 
         Proposal::Claim { key, session_expiry: 1.., .. }
         | Proposal::WatchedClaim { key, session_expiry: 1.., .. }
         | Proposal::OwnedClaim { key, session_expiry: 1.., .. }
+        | Proposal::ClaimReplacingWill { key, session_expiry: 1.., .. }
         | Proposal::Restrict { key, .. }
         | Proposal::Subscribe { key, .. } => limits(key),
         _ => None,

@@ -8,6 +8,7 @@ use rookery_base::disk::{Disk, SystemDisk};
 use rookery_base::ids::{IngestId, NodeId};
 use rookery_base::limits::disk_reserve;
 use rookery_base::quota::Holder;
+use rookery_broker::budgets::Budgets;
 use rookery_config::OutboundConfig;
 use rookery_edge::auth::{Sealer, bucket_purpose};
 use rookery_ingest::log::Node;
@@ -28,6 +29,7 @@ pub(super) struct Surroundings {
     sealer: Sealer,
     peers: SharedPeers,
     data: PathBuf,
+    budgets: Arc<Budgets>,
     outbound: OutboundConfig,
     variables: Variables,
     of_tenants: LazyWeb,
@@ -42,6 +44,7 @@ impl Surroundings {
             sealer: context.sealer.clone(),
             peers: context.peers.clone(),
             data: context.config.node.data_dir.clone(),
+            budgets: context.budgets.clone(),
             outbound: context.config.outbound.clone(),
             variables: Variables::of_process(),
             of_tenants: OnceLock::new(),
@@ -96,7 +99,8 @@ impl Node for Surroundings {
 
     fn spare_bytes(&self) -> u64 {
         // If the system does not say, a write finds out.
-        SystemDisk.space(&self.data).map_or(u64::MAX, |(free, size)| free.saturating_sub(disk_reserve(size)))
+        let Ok((free, size)) = SystemDisk.space(&self.data) else { return u64::MAX };
+        self.budgets.free_beside_sessions(free).saturating_sub(disk_reserve(size))
     }
 
     /// The messages of a push subscription leave a replicated queue, and must still survive the loss of a node.

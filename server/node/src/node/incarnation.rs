@@ -194,7 +194,6 @@ impl Node {
             stores: Arc::downgrade(&self.stores),
             new_segments: self.stores.shards.new_segments(),
             data: self.config.node.data_dir.clone(),
-            disk_bytes: u64::MAX.into(),
         };
         let config = FeedsConfig {
             own,

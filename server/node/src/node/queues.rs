@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use rookery_base::clock::UnixMillis;
@@ -33,15 +32,13 @@ pub(super) struct QueueHost {
     pub stores: Weak<Stores>,
     pub new_segments: watch::Receiver<()>,
     pub data: PathBuf,
-    /// The size of the disk when it was last looked at, bytes.
-    pub disk_bytes: AtomicU64,
 }
 
 impl FeedsHost for QueueHost {
     fn limits(&self, broker: BrokerId) -> BrokerQueueLimits {
         let view = self.metadata.view();
         let Some(broker) = view.broker(broker) else { return <_>::default() };
-        let limits = broker.settings.limits.on_disk(self.disk_bytes.load(Ordering::Relaxed));
+        let limits = broker.settings.limits.on_disk(self.budgets.disk_room().size);
         let size = |QueueRoom { messages, bytes }| QueueSize { messages, bytes };
         let most = size(limits.persistent_queue());
         let ceiling = match ["queued_messages", "queued_bytes"].map(|name| view.broker_ceiling(broker.id, name)) {
@@ -67,7 +64,7 @@ impl FeedsHost for QueueHost {
     fn session_terms(&self) -> Vec<(ClaimKey, SessionTerms)> {
         let view = self.metadata.view();
         let terms = view.pushes().filter_map(|push| {
-            let limits = view.broker(push.broker)?.settings.limits.on_disk(self.disk_bytes.load(Ordering::Relaxed));
+            let limits = view.broker(push.broker)?.settings.limits.on_disk(self.budgets.disk_room().size);
             let terms =
                 SessionTerms { bytes: push.target.queue_bytes(&limits), when_full: push.target.options.when_full };
             Some((ClaimKey { broker: push.broker, client: push.client_id() }, terms))
@@ -93,10 +90,8 @@ impl FeedsHost for QueueHost {
     fn measure_disk(&self) -> DiskFill {
         let space = self.stores.upgrade().and_then(|stores| stores.disk.space(&self.data).ok());
         let Some((free, size)) = space else { return DiskFill::Room };
-        let room = DiskRoom { size, free, log: self.log_bytes() };
-        self.disk_bytes.store(size, Ordering::Relaxed);
-        self.budgets.set_disk_room(room);
-        DiskFill::of(room.free_beside(self.budgets.stored_bytes()), size)
+        self.budgets.set_disk_room(DiskRoom { size, free, log: self.log_bytes() });
+        DiskFill::of(self.budgets.free_beside_sessions(free), size)
     }
 
     fn log_bytes(&self) -> u64 {

@@ -37,6 +37,8 @@ pub struct PendingClaim {
     clean_start: bool,
     session_expiry: u32,
     will: Option<Will>,
+    /// See [`ClaimRequest::may_add_will`].
+    may_add_will: bool,
     /// See [`rookery_shard::worker_api::ClaimRequest::watched`].
     watched: Option<Bytes>,
     /// When its client asked.
@@ -72,6 +74,7 @@ impl PendingClaim {
             clean_start,
             session_expiry,
             will: will.map(|ClaimWill { message, delay }| Will { message, delay }),
+            may_add_will: request.may_add_will,
             watched,
             since: now,
             patient,
@@ -85,18 +88,28 @@ impl PendingClaim {
     }
 
     fn proposal(&self, key: ClaimKey, nonce: Nonce) -> Proposal {
-        let (clean_start, session_expiry, will) = (self.clean_start, self.session_expiry, self.will.clone());
+        let (clean_start, session_expiry) = (self.clean_start, self.session_expiry);
         // The stream fills in the current epoch for 0.
         let heard = self.epoch_at_arrival.map_or(Epoch(0), |epoch| epoch.max(Epoch(1)));
         let ownership = self.ownership;
-        match self.watched.clone() {
-            connection if ownership != Ownership::default() => {
+        match (self.will.clone(), self.watched.clone()) {
+            (Some(will), connection) if !self.may_add_will => Proposal::ClaimReplacingWill {
+                key,
+                nonce,
+                clean_start,
+                session_expiry,
+                heard,
+                will,
+                connection,
+                ownership,
+            },
+            (will, connection) if ownership != Ownership::default() => {
                 Proposal::OwnedClaim { key, nonce, clean_start, session_expiry, heard, will, connection, ownership }
             }
-            Some(connection) => {
+            (will, Some(connection)) => {
                 Proposal::WatchedClaim { key, nonce, clean_start, session_expiry, heard, will, connection }
             }
-            None => Proposal::Claim { key, nonce, clean_start, session_expiry, heard, will },
+            (will, None) => Proposal::Claim { key, nonce, clean_start, session_expiry, heard, will },
         }
     }
 

@@ -35,6 +35,7 @@ pub fn request(key: ClaimKey, nonce: u64, session_expiry: u32) -> ClaimRequest {
         session_expiry,
         will: None,
         watched: None,
+        may_add_will: true,
         patient: true,
         epoch_at_arrival: None,
         ownership: Default::default(),

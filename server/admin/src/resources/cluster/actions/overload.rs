@@ -43,7 +43,10 @@ impl Seen<'_> {
     }
 
     fn disk_shortage(&self, DiskShortage { is_full, broker }: DiskShortage, nodes: &[NodeId]) -> String {
-        let refused = if is_full { "all brokers" } else { "the brokers that store the most" };
+        let refused = match is_full {
+            true => "all brokers, and new sessions for those that have many",
+            false => "the brokers that store the most, and their new sessions may be too",
+        };
         let holder = broker.map(|broker| format!("; {} stores the most", self.broker(broker))).unwrap_or_default();
         let nodes = self.nodes(nodes);
         format!("the disk of {nodes} is nearly full, so queued and retained messages are refused for {refused}{holder}")

@@ -162,8 +162,8 @@ fn an_overload_is_named_with_its_broker_and_its_bottleneck() {
     assert_eq!(
         warnings([Load::default(), full, Load::default()]),
         [format!(
-            "the disk of node b is nearly full, so queued and retained messages are refused for all brokers; \
-             broker {broker} stores the most"
+            "the disk of node b is nearly full, so queued and retained messages are refused for all brokers, \
+             and new sessions for those that have many; broker {broker} stores the most"
         )]
     );
 }
