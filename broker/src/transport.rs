@@ -92,6 +92,21 @@ impl Movable {
         self.parked.as_mut().and_then(|socket| io::Read::read(socket, buf).ok()).unwrap_or(0)
     }
 
+    /// Reads from a parked socket, and charges the bytes as a read of an attached one would.
+    ///
+    /// # Errors
+    /// `WouldBlock` if nothing has arrived, or if the socket is attached.
+    pub fn try_read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
+        if self.charge.as_ref().is_some_and(Charge::is_evicted) {
+            return Err(NoMemory.into());
+        }
+        let count = io::Read::read(self.parked.as_mut().ok_or(io::ErrorKind::WouldBlock)?, buf)?;
+        if let Some(charge) = self.charge.as_ref().filter(|_| count > 0) {
+            charge.received(count)?;
+        }
+        Ok(count)
+    }
+
     /// The socket, while it has no runtime.
     pub fn as_parked(&self) -> Option<&std::net::TcpStream> {
         self.parked.as_ref()

@@ -156,6 +156,11 @@ impl Charge {
         let _ = budgets.book_share(payer, 0, state.held, true);
     }
 
+    /// Whether the connection must close to make room for newer ones.
+    pub fn is_evicted(&self) -> bool {
+        matches!(&self.0.state.lock().budget, Budget::Unauthenticated { eviction, .. } if eviction.is_due())
+    }
+
     /// Ready once the connection must close to make room for newer ones. Wakes only the task that polled last.
     pub fn poll_evicted(&self, cx: &Context<'_>) -> Poll<()> {
         match &self.0.state.lock().budget {

@@ -382,15 +382,20 @@ impl Shard {
         self.node.claims.insert(nonce, key.clone());
         let will = will.map(|will| Will { message: will.message, delay: will.delay });
         let heard = self.leader().view.epoch;
-        let claim = Proposal::OwnedClaim {
-            key: key.clone(),
-            nonce,
-            clean_start,
-            session_expiry,
-            heard,
-            will,
-            connection: watched,
-            ownership,
+        let claim = match (key.clone(), will, watched) {
+            (key, Some(will), connection) if !request.may_add_will => Proposal::ClaimReplacingWill {
+                key,
+                nonce,
+                clean_start,
+                session_expiry,
+                heard,
+                will,
+                connection,
+                ownership,
+            },
+            (key, will, connection) => {
+                Proposal::OwnedClaim { key, nonce, clean_start, session_expiry, heard, will, connection, ownership }
+            }
         };
         match self.propose(claim) {
             Outcome::Granted { epoch, .. } => self.grant(key, nonce, epoch, None),

@@ -179,8 +179,8 @@ impl Listener {
     }
 
     async fn read_greeting(&self, mut accepted: Accepted, caller: &mut Caller) -> Result<(Accepted, Vec<u8>), Lost> {
-        accepted.socket.attach().map_err(|_| Failure::Gone)?;
         if self.proxies.is_some() {
+            accepted.socket.attach().map_err(|_| Failure::Gone)?;
             let proxied = read_header(&mut accepted.socket).await?;
             accepted.from = proxied.from.unwrap_or(accepted.from);
             (caller.from, caller.names.proxied) = (accepted.from, proxied.server_name);
@@ -191,16 +191,18 @@ impl Listener {
         Ok((accepted, hello))
     }
 
-    /// Performs the handshakes of a connection and posts it to its worker.
-    pub async fn receive(&self, greeted: Greeted, returns: &mpsc::Sender<Returned>) {
+    /// Performs the handshakes of a connection and posts it to its worker. Returns whether its client has hung up.
+    pub async fn receive(&self, greeted: Greeted, returns: &mpsc::Sender<Returned>) -> bool {
         let Greeted { accepted: Accepted { socket, worker, handshake, .. }, mut caller, hello, spent } = greeted;
         let shaking = shake(self.transport, socket, hello, self.tls.as_deref(), &self.http_paths, &mut caller.names);
         let shaken = self.in_time(spent, shaking).await;
         drop(handshake);
+        let has_hung_up = matches!(shaken, Err(Lost::Failed(Failure::Gone)));
         match shaken {
             Ok((shaken, spent)) => self.hand_over(shaken, caller, worker, spent, returns),
             Err(lost) => self.count(&lost, &caller),
         }
+        has_hung_up
     }
 
     /// Runs `step` within the deadline, of which some time is `spent`. Also returns how much is spent afterwards.

@@ -57,6 +57,7 @@ pub(super) async fn shake(
     http_paths: &[&str],
     names: &mut Names,
 ) -> Result<Shaken, Lost> {
+    socket.attach().map_err(|_| Failure::Gone)?;
     let charge = socket.charge().ok_or(Failure::Gone)?.clone();
     match transport {
         Transport::Tcp | Transport::Http => Ok(Shaken::Mqtt(Arrived::tcp(socket))),

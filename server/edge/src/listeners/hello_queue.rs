@@ -7,17 +7,18 @@ use rookery_base::ids::BrokerId;
 use rookery_base::quota::Impatience;
 
 /// Clients that name no broker count as one more.
-type Tenant = Option<BrokerId>;
+pub(super) type Tenant = Option<BrokerId>;
 
 /// Names an item in the queue.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Place(Tenant, u64);
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Place(pub Tenant, u64);
 
 pub(super) struct HelloQueue<T> {
     /// Only those with items.
     shares: BTreeMap<Tenant, Share<T>>,
     last_served: Tenant,
     last_number: u64,
+    last_visited: Place,
     bytes: usize,
     most_bytes: usize,
 }
@@ -31,51 +32,73 @@ struct Share<T> {
 
 impl<T> HelloQueue<T> {
     pub fn new(most_bytes: usize) -> Self {
-        Self { shares: BTreeMap::new(), last_served: None, last_number: 0, bytes: 0, most_bytes }
+        let last_visited = Place::default();
+        Self { shares: BTreeMap::new(), last_served: None, last_number: 0, last_visited, bytes: 0, most_bytes }
     }
 
     pub fn is_empty(&self) -> bool {
         self.shares.is_empty()
     }
 
-    /// Adds an item. If the queue is then too large, the tenant with the most bytes loses the items that would be served last.
-    pub fn push(&mut self, tenant: Tenant, item: T, bytes: usize) -> Place {
+    pub fn len(&self) -> usize {
+        self.shares.values().map(|share| share.items.len()).sum()
+    }
+
+    /// Adds an item. If the queue is then too large, the tenant with the most bytes loses the items that would be served
+    /// last. Returns those.
+    #[must_use]
+    pub fn push(&mut self, tenant: Tenant, item: T, bytes: usize) -> Vec<(Tenant, T)> {
         let new = || Share { items: BTreeMap::new(), bytes: 0, order: Impatience::default() };
         let share = self.shares.entry(tenant).or_insert_with(new);
         self.last_number += 1;
         share.items.insert(self.last_number, (item, bytes));
         share.bytes += bytes;
         self.bytes += bytes;
+        let mut displaced = Vec::new();
         while self.bytes > self.most_bytes
-            && let Some((largest, share)) = self.shares.iter().max_by_key(|(_, share)| share.bytes)
+            && let Some((&largest, share)) = self.shares.iter().max_by_key(|(_, share)| share.bytes)
             && let Some(&last) = share.order.first(share.items.keys().rev())
         {
-            self.remove(Place(*largest, last));
+            displaced.extend(self.remove(Place(largest, last)).map(|item| (largest, item)));
         }
-        Place(tenant, self.last_number)
+        displaced
     }
 
     /// Takes an item of the next tenant that need not wait.
-    pub fn pop(&mut self, must_wait: impl Fn(BrokerId) -> bool) -> Option<T> {
+    pub fn pop(&mut self, must_wait: impl Fn(BrokerId) -> bool) -> Option<(Tenant, T)> {
         let later = self.shares.range((Excluded(self.last_served), Unbounded));
         let mut in_turn = later.chain(self.shares.range(..=self.last_served));
-        let (tenant, share) = in_turn.find(|(tenant, _)| !tenant.is_some_and(&must_wait))?;
+        let (&tenant, share) = in_turn.find(|(tenant, _)| !tenant.is_some_and(&must_wait))?;
         let first = *share.order.first(share.items.keys())?;
-        self.last_served = *tenant;
-        self.shares.get_mut(&self.last_served)?.order.note_served();
-        self.remove(Place(self.last_served, first))
+        self.last_served = tenant;
+        self.shares.get_mut(&tenant)?.order.note_served();
+        Some((tenant, self.remove(Place(tenant, first))?))
     }
 
-    /// The client has left. Does nothing if its item was taken or dropped.
-    pub fn give_up(&mut self, place: Place) {
-        if self.remove(place).is_some()
-            && let Some(share) = self.shares.get_mut(&place.0)
-        {
+    /// The next item in a rotation through all of them.
+    pub fn visit_next(&mut self) -> Option<(Place, &mut T)> {
+        let Place(tenant, number) = self.last_visited;
+        let own = self.shares.get(&tenant).and_then(|share| share.items.range(number + 1..).next());
+        let place = match own {
+            Some((number, _)) => Place(tenant, *number),
+            None => {
+                let (tenant, share) = self.shares.range((Excluded(tenant), Unbounded)).chain(&self.shares).next()?;
+                Place(*tenant, *share.items.keys().next()?)
+            }
+        };
+        self.last_visited = place;
+        let (item, _) = self.shares.get_mut(&place.0)?.items.get_mut(&place.1)?;
+        Some((place, item))
+    }
+
+    /// A client has left while it waited, or soon after. So the tenant's oldest clients are about to leave too.
+    pub fn note_given_up(&mut self, tenant: Tenant) {
+        if let Some(share) = self.shares.get_mut(&tenant) {
             share.order.note_given_up();
         }
     }
 
-    fn remove(&mut self, Place(tenant, number): Place) -> Option<T> {
+    pub fn remove(&mut self, Place(tenant, number): Place) -> Option<T> {
         let share = self.shares.get_mut(&tenant)?;
         let (item, bytes) = share.items.remove(&number)?;
         share.bytes -= bytes;
@@ -94,12 +117,13 @@ mod tests {
     const BUSY: Tenant = Some(BrokerId(1));
     const QUIET: Tenant = Some(BrokerId(2));
 
-    fn push(queue: &mut HelloQueue<u32>, tenant: Tenant, items: impl IntoIterator<Item = u32>) -> Vec<Place> {
-        items.into_iter().map(|item| queue.push(tenant, item, 1)).collect()
+    /// Returns the displaced items.
+    fn push(queue: &mut HelloQueue<u32>, tenant: Tenant, items: impl IntoIterator<Item = u32>) -> Vec<u32> {
+        items.into_iter().flat_map(|item| queue.push(tenant, item, 1)).map(|(_, item)| item).collect()
     }
 
     fn served(queue: &mut HelloQueue<u32>, waiting: Tenant) -> Vec<u32> {
-        std::iter::from_fn(|| queue.pop(|broker| Some(broker) == waiting)).collect()
+        std::iter::from_fn(|| queue.pop(|broker| Some(broker) == waiting)).map(|(_, item)| item).collect()
     }
 
     #[test]
@@ -116,20 +140,32 @@ mod tests {
     #[test]
     fn after_a_client_has_given_up_the_newest_go_first_until_nobody_waits() {
         let mut queue = HelloQueue::new(4);
-        let places = push(&mut queue, BUSY, 1..=4);
-        queue.give_up(places[0]);
-        push(&mut queue, BUSY, [5, 6]);
+        push(&mut queue, BUSY, 1..=4);
+        queue.note_given_up(BUSY);
+        assert_eq!(push(&mut queue, BUSY, [5, 6]), [1, 2]);
         assert_eq!(served(&mut queue, None), [6, 5, 4, 3]);
         push(&mut queue, BUSY, [7, 8]);
-        queue.give_up(places[3]);
         assert_eq!(served(&mut queue, None), [7, 8]);
+    }
+
+    #[test]
+    fn the_rotation_reaches_every_tenant_and_continues_after_a_removal() {
+        let mut queue = HelloQueue::new(100);
+        push(&mut queue, BUSY, 1..=3);
+        push(&mut queue, None, [20]);
+        push(&mut queue, QUIET, [10]);
+        let visits = (0..9).map(|_| {
+            let (place, &mut item) = queue.visit_next().unwrap();
+            if item % 10 == 0 { queue.remove(place).unwrap() } else { item }
+        });
+        assert_eq!(Vec::from_iter(visits), [20, 1, 2, 3, 10, 1, 2, 3, 1]);
     }
 
     #[test]
     fn a_full_queue_has_room_for_a_tenant_with_less() {
         let mut queue = HelloQueue::new(4);
-        push(&mut queue, BUSY, 1..=6);
-        push(&mut queue, QUIET, [10]);
+        assert_eq!(push(&mut queue, BUSY, 1..=6), [5, 6]);
+        assert_eq!(push(&mut queue, QUIET, [10]), [4]);
         assert_eq!(served(&mut queue, None), [1, 10, 2, 3]);
         assert_eq!((queue.is_empty(), queue.bytes), (true, 0));
     }

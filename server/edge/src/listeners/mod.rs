@@ -20,6 +20,7 @@ mod stats;
 pub mod tls;
 pub mod upgrade;
 mod visit;
+mod waiting;
 pub mod websocket;
 
 #[cfg(test)]

@@ -4,8 +4,9 @@
 use std::io;
 use std::sync::Arc;
 
+use rookery_broker::transport::Movable;
 use rustls::server::Acceptor;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// RFC 6066 §4.
 const MAX_FRAGMENT_LENGTH: [u8; 2] = [0, 1];
@@ -17,14 +18,11 @@ const FIXED_BYTES: usize = 5 + 4 + 2 + 32;
 const READ_BYTES: usize = 2048;
 
 /// Reads the ClientHello. Returns its server name, and the bytes that were read. rustls bounds their number.
-pub(super) async fn read_hello(
-    socket: &mut (impl AsyncRead + AsyncWrite + Unpin),
-) -> io::Result<(Option<Arc<str>>, Vec<u8>)> {
+pub(super) async fn read_hello(socket: &mut Movable) -> io::Result<(Option<Arc<str>>, Vec<u8>)> {
     let (mut acceptor, mut read) = (Acceptor::default(), Vec::new());
     loop {
-        read.reserve_exact(READ_BYTES);
         let before = read.len();
-        if socket.read_buf(&mut read).await? == 0 {
+        if read_more(socket, &mut read).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         let mut fresh = &read[before..];
@@ -38,11 +36,32 @@ pub(super) async fn read_hello(
                 let mut bytes = Vec::new();
                 alert.write_all(&mut bytes)?;
                 // The reason matters more than whether the client hears it.
-                let _ = socket.write_all(&bytes).await;
+                if socket.attach().is_ok() {
+                    let _ = socket.write_all(&bytes).await;
+                }
                 return Err(io::Error::new(io::ErrorKind::InvalidData, error));
             }
         }
     }
+}
+
+/// Attaches a parked socket only if it has to wait.
+async fn read_more(socket: &mut Movable, read: &mut Vec<u8>) -> io::Result<usize> {
+    match read_arrived(socket, read) {
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+            socket.attach()?;
+            read.reserve_exact(READ_BYTES);
+            socket.read_buf(read).await
+        }
+        done => done,
+    }
+}
+
+fn read_arrived(socket: &mut Movable, read: &mut Vec<u8>) -> io::Result<usize> {
+    let mut buffer = [0; READ_BYTES];
+    let count = socket.try_read(&mut buffer)?;
+    read.extend_from_slice(&buffer[..count]);
+    Ok(count)
 }
 
 /// The size of the records that a ClientHello asks for.

@@ -85,3 +85,30 @@ async fn r21_a_client_that_gives_up_costs_no_handshake_and_the_newest_goes_first
     assert_eq!(within(clients[2].read_u8()).await.unwrap(), HANDSHAKE_RECORD);
     assert_eq!(world.listeners.stats()[&Transport::Tls].waiting, 1);
 }
+
+#[tokio::test]
+async fn r21_the_newest_goes_first_after_a_client_has_given_up_during_its_handshake() {
+    let world = World::with(1, Settings::default(), Bounds { handshakes: 1, ..Bounds::new(1000) });
+    let (_backlog, mut clients) = (world.backlog().await, Vec::new());
+    for count in 1..=3 {
+        clients.push(world.hello(NAME).await);
+        world.until_waiting(Transport::Tls, count).await;
+    }
+    world.fake.resume_claims();
+    assert_eq!(within(clients[0].read_u8()).await.unwrap(), HANDSHAKE_RECORD);
+    clients[0].shutdown().await.unwrap();
+    assert_eq!(within(clients[2].read_u8()).await.unwrap(), HANDSHAKE_RECORD);
+    assert_eq!(world.listeners.stats()[&Transport::Tls].waiting, 1);
+}
+
+#[tokio::test]
+async fn p12_a_waiting_client_is_closed_to_make_room_for_newer_connections() {
+    let budgets = Budgets::new(1 << 20, usize::MAX);
+    let world = World::within(budgets.clone(), &on_loopback(), 1, Settings::default(), Bounds::new(1000));
+    let _backlog = world.backlog().await;
+    let mut client = world.hello(NAME).await;
+    world.until_waiting(Transport::Tls, 1).await;
+    let _newer = Vec::from_iter((0..32).map(|_| budgets.unauthenticated(32 << 10)));
+    assert!(is_closed(&mut client).await);
+    assert_eq!(world.listeners.stats()[&Transport::Tls].waiting, 0);
+}
