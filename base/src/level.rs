@@ -104,7 +104,7 @@ impl Level {
     pub const EVENT_ID_OFFSETS: Level = Level(14);
     /// A broker can move to other shards, and can be restored into a running cluster.
     pub const BROKER_MOVES: Level = Level(14);
-    /// A claim can say that its broker has no room for another will.
+    /// Sessions reserve memory for delayed wills, and a claim can say that its broker has no room for another will.
     pub const BOUNDED_WILLS: Level = Level(14);
     /// The highest level that this binary supports.
     pub const LATEST: Level = Level(14);

@@ -28,7 +28,7 @@ use self::shares::Shares;
 use self::stored::StoredShares;
 use self::unauthenticated::Unauthenticated;
 pub(crate) use self::worker::WorkerBudget;
-use crate::core::{Addition, Lacking, MemoryBudget};
+use crate::core::{Lacking, MemoryBudget};
 use crate::identities::ByIdentity;
 
 /// What a connection over TCP takes before anything is read, bytes.
@@ -118,7 +118,7 @@ impl Budgets {
 
     /// Whether this node's replicas may store more for `broker`.
     pub fn has_room_for_sessions(&self, broker: BrokerId) -> bool {
-        self.stored.lock().check(broker, None, Addition::Bytes(1)).is_ok()
+        self.stored.lock().check(broker, None, 1).is_ok()
     }
 
     /// The node has measured its disk, which must hold what the replicas store.
@@ -185,8 +185,12 @@ impl MemoryBudget for Budgets {
         self.shares.lock().has_room_to_keep(Payer::Broker(broker), more + reserve(own))
     }
 
-    fn check_storing(&self, broker: BrokerId, owner: Option<Owner>, addition: Addition) -> Result<(), Lacking> {
-        self.stored.lock().check(broker, owner, addition)
+    fn check_storing(&self, broker: BrokerId, owner: Option<Owner>, more: usize) -> Result<(), Lacking> {
+        self.stored.lock().check(broker, owner, more)
+    }
+
+    fn has_room_for_handshake(&self, broker: BrokerId, has_others: bool) -> bool {
+        self.stored.lock().has_room_for_handshake(broker, has_others)
     }
 
     fn stored_for(&self, broker: BrokerId) -> usize {

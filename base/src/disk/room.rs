@@ -74,19 +74,10 @@ impl DiskRoom {
     /// Whether there is room for `sessions`, of which the broker that adds some has `own`. The more it has, the more it
     /// must leave for the log and for other brokers. So those can still create sessions and queue messages.
     pub fn holds(self, sessions: u64, own: u64) -> bool {
-        self.holds_leaving(sessions, own, disk_reserve(self.size) / 4)
-    }
-
-    /// The same for a small will, which leaves less to other brokers. When queues have filled the disk up to its reserve,
-    /// their clients must still be able to connect and empty them.
-    pub fn holds_small_will(self, sessions: u64, own: u64) -> bool {
-        self.holds_leaving(sessions, own, disk_reserve(self.size) / 16)
-    }
-
-    fn holds_leaving(self, sessions: u64, own: u64, most_for_others: u64) -> bool {
-        let for_log = (16 * own).min(LogAllowance::on_disk(self.size).total());
+        let (allowance, reserve) = (LogAllowance::on_disk(self.size), disk_reserve(self.size));
+        let for_log = (16 * own).min(allowance.total());
         let growth = (for_log + DISK_PER_MEMORY * sessions).saturating_sub(self.log);
-        self.free >= growth + disk_reserve(self.size) / 16 + (4 * own).min(most_for_others)
+        self.free >= growth + reserve / 16 + (4 * own).min(reserve / 4)
     }
 }
 
@@ -120,18 +111,6 @@ mod tests {
         for (log, most) in [(0, 43), (400, 43), (832, 32)] {
             let room = DiskRoom { size: 100_000 * MIB, free: (1024 - log) * MIB, log: log * MIB };
             assert_eq!([most, most + 1].map(|mib| room.holds(mib * MIB, mib * MIB)), [true, false], "{log}");
-        }
-    }
-
-    #[test]
-    fn a_large_broker_may_add_small_wills_when_queues_have_filled_the_disk() {
-        let sessions = 500 * MIB;
-        for log in [0, 832 * MIB] {
-            let room = DiskRoom { size: 100_000 * MIB, free: 2024 * MIB - log, log };
-            assert!(!room.holds(sessions, sessions));
-            let with_wills = |mib| room.holds_small_will(sessions + mib * MIB, sessions + mib * MIB);
-            assert_eq!([32, 33].map(with_wills), [true, false], "{log}");
-            assert!(room.holds(sessions + 36 * MIB, 4 * MIB), "another broker still has room");
         }
     }
 

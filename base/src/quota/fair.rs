@@ -49,6 +49,15 @@ impl<T> FairQueue<T> {
         path(holder).try_fold(&self.0, |share, id| share.parts.get(&id)).map_or(0, |share| share.waiting)
     }
 
+    /// An item of the holder with the most items, tier by tier.
+    pub fn item_of_longest(&self) -> Option<&T> {
+        let mut share = &self.0;
+        while let Some(part) = share.parts.values().filter(|part| part.waiting > 0).max_by_key(|part| part.waiting) {
+            share = part;
+        }
+        share.items.front()
+    }
+
     /// Adds an item behind the others of its holder.
     pub fn push(&mut self, holder: &Holder, item: T) {
         let mut share = &mut self.0;

@@ -72,6 +72,11 @@ impl Holder {
     /// Is counted for the node only.
     pub const NODE: Self = Self([Some([0; 16]), None, None, None, None]);
 
+    /// Its broker, if it is one or belongs to one.
+    pub fn broker_id(&self) -> Option<BrokerId> {
+        self.0[Tier::Broker as usize].map(|id| BrokerId(u128::from_be_bytes(id)))
+    }
+
     /// A namespace of an account.
     pub const fn namespace(account: AccountId, namespace: NamespaceId) -> Self {
         Self([Some([0; 16]), Some(account.0.to_be_bytes()), Some(namespace.0.to_be_bytes()), None, None])

@@ -80,10 +80,10 @@ impl Shares {
         self.has_room(payer, more + self.of(payer).1 / 7)
     }
 
-    /// Whether `payer` may store `more` bytes in shards, if it may exceed its share by `excess`.
-    pub fn has_room_to_store(&self, payer: Payer, more: usize, excess: usize) -> bool {
+    /// Whether `payer` may store `more` bytes in shards.
+    pub fn has_room_to_store(&self, payer: Payer, more: usize) -> bool {
         let left_free = (self.ledger.must_leave(&self.of(payer).0) as usize + more) / STORED_PER_FREE;
-        self.total() + more + left_free <= self.most.saturating_add(excess)
+        self.total() + more + left_free <= self.most
     }
 
     /// How full these shares are, by the rule `has_room`.

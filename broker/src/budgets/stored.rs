@@ -8,12 +8,17 @@ use rookery_shard::worker_api::Owner;
 
 use super::shares::{Holders, Shares};
 use super::{Fill, Payer};
-use crate::core::{Addition, Lacking};
+use crate::core::Lacking;
 use crate::identities::ByIdentity;
+
+/// Open QoS 2 handshakes may take one of so many parts of the memory.
+const HANDSHAKE_PARTS: usize = 8;
 
 #[derive(Debug)]
 pub(super) struct StoredShares {
     brokers: Shares,
+    /// A part of `brokers`. It has a limit of its own, so that a broker at its limit of sessions can still publish.
+    handshakes: Shares,
     /// All bytes of a broker in a replica count for its largest identity there.
     identities: ByIdentity,
     pub disk: DiskRoom,
@@ -21,11 +26,19 @@ pub(super) struct StoredShares {
 
 impl StoredShares {
     pub fn new(most: usize, holders: Holders) -> Self {
-        Self { brokers: Shares::new(most, holders), identities: ByIdentity::default(), disk: DiskRoom::UNKNOWN }
+        Self {
+            handshakes: Shares::new(most / HANDSHAKE_PARTS, holders.clone()),
+            brokers: Shares::new(most, holders),
+            identities: ByIdentity::default(),
+            disk: DiskRoom::UNKNOWN,
+        }
     }
 
     pub fn book(&mut self, broker: BrokerId, before: Stored, now: Stored) {
         self.brokers.book(Payer::Broker(broker), before.bytes, now.bytes);
+        if before.handshakes != now.handshakes {
+            self.handshakes.book(Payer::Broker(broker), before.handshakes, now.handshakes);
+        }
         now.largest.into_iter().for_each(|owner| self.identities.book(broker, owner, 0, now.bytes));
         before.largest.into_iter().for_each(|owner| self.identities.book(broker, owner, before.bytes, 0));
     }
@@ -42,25 +55,21 @@ impl StoredShares {
         self.brokers.large()
     }
 
-    /// Checks that a session of `owner` may store this.
-    pub fn check(&self, broker: BrokerId, owner: Option<Owner>, addition: Addition) -> Result<(), Lacking> {
-        let (payer, held, left) = (Payer::Broker(broker), self.held(broker), self.left_to_others(broker, owner));
-        let (has_memory, has_disk) = match addition {
-            Addition::Bytes(more) => (
-                self.brokers.has_room_to_store(payer, more + left, 0),
-                self.disk.holds(self.total() + (more + left) as u64, (held + more + left) as u64),
-            ),
-            // Wills get half of the memory that sessions must leave free. Otherwise new sessions would take the room that
-            // offline clients need to return.
-            Addition::SmallWill(more) => (
-                self.brokers.has_room_to_store(payer, more + left, reserve(held) / 2),
-                self.disk.holds_small_will(self.total() + more as u64, (held + more) as u64),
-            ),
-        };
-        match (has_memory, has_disk) {
-            (false, _) => Err(Lacking::Memory),
-            (true, false) => Err(Lacking::Disk),
-            (true, true) => Ok(()),
+    /// Checks that a session of `owner` may store `more` bytes.
+    pub fn check(&self, broker: BrokerId, owner: Option<Owner>, more: usize) -> Result<(), Lacking> {
+        let (payer, more) = (Payer::Broker(broker), more + self.left_to_others(broker, owner));
+        if !self.brokers.has_room_to_store(payer, more) {
+            return Err(Lacking::Memory);
+        }
+        let fits = self.disk.holds(self.total() + more as u64, (self.held(broker) + more) as u64);
+        if fits { Ok(()) } else { Err(Lacking::Disk) }
+    }
+
+    /// Whether a publisher may open another handshake. The last quarter of the broker's share is for those that have none.
+    pub fn has_room_for_handshake(&self, broker: BrokerId, has_others: bool) -> bool {
+        match has_others {
+            true => self.handshakes.has_room_to_keep(Payer::Broker(broker), 1),
+            false => self.handshakes.has_room(Payer::Broker(broker), 1),
         }
     }
 
@@ -72,11 +81,13 @@ impl StoredShares {
 
     /// The budget is exhausted as soon as one identity is refused.
     pub fn fill(&self) -> Fill {
-        self.brokers.fill("session", |_, payer, more| match payer {
-            Payer::Broker(broker) => {
-                self.check(broker, self.identities.largest(broker), Addition::Bytes(more)) != Err(Lacking::Memory)
-            }
+        let of_sessions = self.brokers.fill("session", |_, payer, more| match payer {
+            Payer::Broker(broker) => self.check(broker, self.identities.largest(broker), more) != Err(Lacking::Memory),
             Payer::Account(_) | Payer::Cluster => true,
-        })
+        });
+        match self.handshakes.fill("session", Shares::has_room_to_keep) {
+            Fill { is_exhausted: true, largest, .. } => Fill { is_exhausted: true, largest, ..of_sessions },
+            _ => of_sessions,
+        }
     }
 }

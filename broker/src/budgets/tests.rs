@@ -88,10 +88,10 @@ fn p12_many_brokers_of_one_account_leave_memory_to_another() {
 #[test]
 fn p12_a_broker_that_fills_the_shards_is_named_and_leaves_room_for_another() {
     let budgets = Budgets::shared_by(Arc::new(|broker| Holder::NODE.broker(broker)), MIB, MIB, 80 * MIB);
-    assert_eq!(budgets.check_storing(BrokerId(1), None, Addition::Bytes(70 * MIB)), Ok(()));
-    budgets.book_stored(BrokerId(1), Stored::default(), Stored { bytes: 70 * MIB, largest: None });
-    assert_eq!(budgets.check_storing(BrokerId(1), None, Addition::Bytes(1)), Err(Lacking::Memory));
-    assert_eq!(budgets.check_storing(BrokerId(2), None, Addition::Bytes(8 * MIB)), Ok(()));
+    assert_eq!(budgets.check_storing(BrokerId(1), None, 70 * MIB), Ok(()));
+    budgets.book_stored(BrokerId(1), Stored::default(), Stored { bytes: 70 * MIB, ..Stored::default() });
+    assert_eq!(budgets.check_storing(BrokerId(1), None, 1), Err(Lacking::Memory));
+    assert_eq!(budgets.check_storing(BrokerId(2), None, 8 * MIB), Ok(()));
     let fills = budgets.fills().map(|fill| (fill.is_exhausted, fill.largest));
     assert_eq!(fills, [(false, None), (false, None), (true, Some((BrokerId(1), 70 * MIB)))]);
 }

@@ -8,7 +8,7 @@ use rookery_base::ids::BrokerId;
 use rookery_shard::worker_api::Owner;
 
 use super::Budgets;
-use crate::core::{Addition, Lacking, MemoryBudget};
+use crate::core::{Lacking, MemoryBudget};
 use crate::identities::ByIdentity;
 
 #[derive(Debug)]
@@ -44,8 +44,12 @@ impl MemoryBudget for WorkerBudget {
         self.budgets.has_room(broker, owner, more)
     }
 
-    fn check_storing(&self, broker: BrokerId, owner: Option<Owner>, addition: Addition) -> Result<(), Lacking> {
-        self.budgets.check_storing(broker, owner, addition)
+    fn check_storing(&self, broker: BrokerId, owner: Option<Owner>, more: usize) -> Result<(), Lacking> {
+        self.budgets.check_storing(broker, owner, more)
+    }
+
+    fn has_room_for_handshake(&self, broker: BrokerId, has_others: bool) -> bool {
+        self.budgets.has_room_for_handshake(broker, has_others)
     }
 
     fn stored_for(&self, broker: BrokerId) -> usize {

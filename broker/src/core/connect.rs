@@ -13,7 +13,7 @@ use super::home::CUT_OFF;
 use super::parking::Parked;
 use super::read::Fault;
 use super::refusals::OTHER_OWNER;
-use super::tenants::{Addition, Lacking, of_session, of_will};
+use super::tenants::{Lacking, of_session, of_will};
 use super::view::Principal;
 use super::will::birth::BirthTopic;
 use super::will::owner;
@@ -257,7 +257,7 @@ impl Core {
         } else if !self.tenants.may_keep(admitted.broker, admitted.ownership.owner, more) {
             Some(NO_MEMORY)
         } else if is_new_session {
-            let session = Addition::Bytes(footprint::of_session(&admitted.client));
+            let session = footprint::of_session(&admitted.client);
             self.tenants.check_storing(admitted.broker, admitted.ownership.owner, session).err().map(no_room)
         } else {
             None
@@ -294,10 +294,13 @@ impl Core {
         true
     }
 
-    /// `None` if the shards have room for this will. Only the client's shard knows whether it replaces a stored one.
+    /// `None` if the shards have room for this will. Only the client's shard knows whether it has room reserved.
     fn lacking_for_will(&self, admitted: &Admitted, will: &ClaimWill, session_expiry: u32) -> Option<Lacking> {
-        let addition = Addition::of_will(will.message.len(), will.delay > 0 && session_expiry > 0)?;
-        let checked = self.tenants.check_storing(admitted.broker, admitted.ownership.owner, addition);
+        let more = match will.delay > 0 && session_expiry > 0 {
+            true => footprint::of_delayed_will(will.message.len()),
+            false => footprint::of_connected_will(will.message.len()),
+        };
+        let checked = self.tenants.check_storing(admitted.broker, admitted.ownership.owner, more);
         checked.err().filter(|_| self.feeds.bounds_wills())
     }
 

@@ -436,8 +436,15 @@ impl ShardState {
         }
         self.names.insert(id);
         self.add_queue(&key, id);
-        let session =
-            Session { id, subscriptions: Default::default(), home: None, kept_for: None, ends: None, owner: None };
+        let session = Session {
+            id,
+            subscriptions: Default::default(),
+            home: None,
+            kept_for: None,
+            ends: None,
+            owner: None,
+            will_room: 0,
+        };
         self.sessions.insert(key.clone(), Box::new(session));
         self.recount(key.broker, |tally| tally.sessions += 1);
         self.count_memory(key.broker, crate::footprint::of_session(&key.client), 0);

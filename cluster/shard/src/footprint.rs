@@ -20,7 +20,11 @@ const WILDCARD_BYTES: usize = 32;
 const MEMBER_BYTES: usize = 1 << 10;
 /// The entry and the timer of a will.
 const WILL_BYTES: usize = 256;
-/// A will up to this size is covered by the limit of connections, unless it can outlast its connection.
+/// An open QoS 2 handshake, in each shard that has queued its message.
+const HANDSHAKE_BYTES: usize = 80;
+/// Handshakes count in steps of so many. The usual few then cause no bookkeeping.
+const HANDSHAKE_STEP: usize = 64;
+/// A will up to this size that is not delayed is covered by the limit of connections.
 pub const SMALL_WILL_BYTES: usize = 1 << 10;
 
 /// A session without filters.
@@ -44,28 +48,44 @@ pub fn of_note(bytes: u64) -> usize {
     COPIES * bytes as usize
 }
 
-/// A will of this size whose connection has ended.
+/// A will of this size that is being published.
 pub fn of_will(bytes: usize) -> usize {
     WILL_BYTES + COPIES * bytes
 }
 
-/// A will of this size whose client is connected. A delayed one counts already, because nothing can refuse it later.
-pub fn of_connected_will(bytes: usize, is_delayed: bool) -> usize {
-    if is_delayed || bytes > SMALL_WILL_BYTES { of_will(bytes) } else { 0 }
+/// What a session reserves for a delayed will of this size. The shard also keeps the will that it has replaced. 0 for none.
+pub fn of_delayed_will(bytes: usize) -> usize {
+    if bytes == 0 { 0 } else { of_will(bytes) + bytes }
+}
+
+/// A will of this size that is not delayed, while its client is connected.
+pub fn of_connected_will(bytes: usize) -> usize {
+    if bytes > SMALL_WILL_BYTES { of_will(bytes) } else { 0 }
+}
+
+/// So many open QoS 2 handshakes of one broker.
+pub(crate) fn of_handshakes(count: usize) -> usize {
+    HANDSHAKE_BYTES * (count - count % HANDSHAKE_STEP)
 }
 
 /// What one replica holds for a broker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stored {
-    /// See [`Tally::memory`].
+    /// The sum of [`Tally::memory`] and `handshakes`.
     pub bytes: usize,
+    /// See [`Tally::handshake_memory`].
+    pub handshakes: usize,
     /// See [`Tally::largest`].
     pub largest: Option<Owner>,
 }
 
 impl From<&Tally> for Stored {
     fn from(tally: &Tally) -> Self {
-        Self { bytes: tally.memory, largest: tally.largest }
+        Self {
+            bytes: tally.memory + tally.handshake_memory,
+            handshakes: tally.handshake_memory,
+            largest: tally.largest,
+        }
     }
 }
 

@@ -183,7 +183,7 @@ pub enum Proposal {
     },
     /// The queue of the connection's session gets only messages that `rights` allow. Since level 14.
     Restrict { key: ClaimKey, nonce: Nonce, epoch: Epoch, rights: ReadRights },
-    /// Like [`Proposal::OwnedClaim`], but refused unless the will replaces one that the shard stores. Since level 14.
+    /// Like [`Proposal::OwnedClaim`], but refused if the will needs more memory than its client already has. Since level 14.
     ClaimReplacingWill {
         key: ClaimKey,
         nonce: Nonce,
@@ -237,6 +237,7 @@ impl Proposal {
 struct ClaimTerms {
     heard: Epoch,
     will: Option<Will>,
+    may_add_will: bool,
     connection: Option<Bytes>,
     ownership: Ownership,
     limits: Option<ShardLimits>,
@@ -273,19 +274,37 @@ impl ShardState {
                 self.proposed_claim(
                     &key,
                     claim,
-                    ClaimTerms { heard, will, connection: None, ownership: Ownership::default(), limits },
+                    ClaimTerms {
+                        heard,
+                        will,
+                        may_add_will: true,
+                        connection: None,
+                        ownership: Ownership::default(),
+                        limits,
+                    },
                     out,
                 )
             }
             Proposal::WatchedClaim { key, nonce, clean_start, session_expiry, heard, will, connection } => {
                 let claim = Claim { by: by(nonce), clean_start, session_expiry, owner: None };
-                let terms =
-                    ClaimTerms { heard, will, connection: Some(connection), ownership: Ownership::default(), limits };
+                let terms = ClaimTerms {
+                    heard,
+                    will,
+                    may_add_will: true,
+                    connection: Some(connection),
+                    ownership: Ownership::default(),
+                    limits,
+                };
                 self.proposed_claim(&key, claim, terms, out)
             }
             Proposal::OwnedClaim { key, nonce, clean_start, session_expiry, heard, will, connection, ownership } => {
                 let claim = Claim { by: by(nonce), clean_start, session_expiry, owner: ownership.owner };
-                self.proposed_claim(&key, claim, ClaimTerms { heard, will, connection, ownership, limits }, out)
+                self.proposed_claim(
+                    &key,
+                    claim,
+                    ClaimTerms { heard, will, may_add_will: true, connection, ownership, limits },
+                    out,
+                )
             }
             Proposal::ClaimReplacingWill {
                 key,
@@ -297,15 +316,11 @@ impl ShardState {
                 connection,
                 ownership,
             } => {
-                // A claim that waits is proposed again, and by then its own will may have replaced the old one.
-                if self.standing(&key, by(nonce)).is_none() && !self.replaces_will(&key, &will, session_expiry) {
-                    return Outcome::Refused(Refusal::NoRoomForWill);
-                }
                 let claim = Claim { by: by(nonce), clean_start, session_expiry, owner: ownership.owner };
                 self.proposed_claim(
                     &key,
                     claim,
-                    ClaimTerms { heard, will: Some(will), connection, ownership, limits },
+                    ClaimTerms { heard, will: Some(will), may_add_will: false, connection, ownership, limits },
                     out,
                 )
             }
@@ -366,12 +381,17 @@ impl ShardState {
     }
 
     fn proposed_claim(&mut self, key: &ClaimKey, claim: Claim, terms: ClaimTerms, out: &mut Vec<Effect>) -> Outcome {
-        let ClaimTerms { heard, will, connection, ownership, limits } = terms;
+        let ClaimTerms { heard, will, may_add_will, connection, ownership, limits } = terms;
         let claim = match self.check_owner(key, claim, ownership.is_chosen) {
             _ if ownership.is_shared => claim,
             Ok(claim) => claim,
             Err(why) => return Outcome::Refused(why),
         };
+        let needs_room = |will| !may_add_will && !self.has_room_for_will(key, will, claim.session_expiry);
+        // A claim that the shard has taken may be proposed again.
+        if will.as_ref().is_some_and(needs_room) && self.standing(key, claim.by).is_none() {
+            return Outcome::Refused(Refusal::NoRoomForWill);
+        }
         let run = |it: &mut Self| it.claim(key.clone(), claim, will, Some(heard), limits, out);
         let answer = match connection {
             Some(connection) => self.watching(key.clone(), claim.by, connection, run),

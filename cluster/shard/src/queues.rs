@@ -254,6 +254,7 @@ impl ShardState {
             self.subscribers.forget(broker);
             self.queues.seen.forget(broker);
             self.queues.brokers.remove(&broker);
+            self.count_handshakes(broker);
         }
     }
 

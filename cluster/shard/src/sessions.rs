@@ -8,3 +8,4 @@ pub(crate) mod migrate;
 pub(crate) mod restrictions;
 pub(crate) mod roster;
 pub(crate) mod totals;
+pub(crate) mod will_room;

@@ -23,10 +23,11 @@ use crate::claims::wills::DueWill;
 use crate::queues::extras::Tables;
 use crate::sessions::durable::{Attached, Sessions};
 use crate::sessions::restrictions::Restrictions;
+use crate::sessions::will_room::WillRooms;
 use crate::transfer::Transfers;
 
-/// The fields of version 9, [`Restrictions`], [`Tables`] and [`Transfers`]. A shard writes this version only while one of
-/// these has an entry.
+/// The fields of version 9, [`Restrictions`], [`Tables`], [`Transfers`] and [`WillRooms`]. A shard writes this version only
+/// while one of these has an entry.
 const WITH_RESTRICTIONS: u8 = 10;
 /// The fields of version 8, and the notes. A shard writes this version only while it has a note.
 const WITH_NOTES: u8 = 9;
@@ -110,15 +111,18 @@ impl ShardState {
             timers_set: self.timers_set,
             level: self.level,
         };
-        let tables = self.queues.tables();
-        let fits_released = self.restrictions.is_empty() && tables == Tables::default() && self.transfers.is_empty();
+        let (tables, will_rooms) = (self.queues.tables(), self.will_rooms());
+        let fits_released = self.restrictions.is_empty()
+            && tables == Tables::default()
+            && self.transfers.is_empty()
+            && will_rooms.is_empty();
         if !self.notes.all().is_empty() || !fits_released {
             let (owners, notes) = (self.owners().unwrap_or_default(), self.notes.all());
             let fields = (self.retention(), &stored, &self.events, &self.queues, owners, notes);
             if fits_released {
                 return encode(WITH_NOTES, &fields);
             }
-            return encode(WITH_RESTRICTIONS, &(fields, &self.restrictions, tables, &self.transfers));
+            return encode(WITH_RESTRICTIONS, &(fields, &self.restrictions, tables, &self.transfers, will_rooms));
         }
         if let Some(owners) = self.owners() {
             return encode(WITH_OWNERS, &(self.retention(), &stored, &self.events, &self.queues, owners));
@@ -146,13 +150,13 @@ impl ShardState {
         const WHAT: &str = "shard snapshot";
         let (mut queues, mut owners, mut notes) = (Queues::default(), Owners::default(), BTreeMap::new());
         let mut restrictions = Restrictions::default();
-        let mut transfers = Transfers::new();
+        let (mut transfers, mut will_rooms) = (Transfers::new(), WillRooms::default());
         let (stored, events): (Stored<'_>, Events) = match bytes.first() {
             Some(&WITH_RESTRICTIONS) => {
-                let all: (Retention, _, _, _, _, _, _, _, _) = decode(WITH_RESTRICTIONS, bytes, WHAT)?;
+                let all: (Retention, _, _, _, _, _, _, _, _, _) = decode(WITH_RESTRICTIONS, bytes, WHAT)?;
                 (queues, owners, notes, restrictions) = (all.3, all.4, all.5, all.6);
                 queues.take_tables(all.7);
-                transfers = all.8;
+                (transfers, will_rooms) = (all.8, all.9);
                 (all.1, all.2)
             }
             Some(&WITH_NOTES) => {
@@ -221,6 +225,7 @@ impl ShardState {
             state.note_awaited_wills(key);
         }
         state.restore_owners(owners);
+        state.restore_will_rooms(will_rooms);
         state.restore_notes(notes);
         state.transfers = transfers;
         state.note_arriving();

@@ -262,8 +262,11 @@ impl ShardState {
             Command::Forget { broker } => self.forget(broker, out),
             Command::TickAfter { by, millis, timers_set } => self.tick(by, millis, timers_set),
             Command::Level { to } => {
-                let had_queues = self.has_queues();
+                let (had_queues, had_will_rooms) = (self.has_queues(), self.level >= Level::BOUNDED_WILLS);
                 self.level = self.level.max(to);
+                if !had_will_rooms {
+                    self.reserve_for_stored_wills();
+                }
                 if self.has_queues() && !had_queues {
                     for (key, session) in &self.sessions {
                         self.queues.add(session.id.into(), key);

@@ -250,8 +250,8 @@ pub struct ClaimRequest {
     pub session_expiry: u32,
     /// The client's will.
     pub will: Option<ClaimWill>,
-    /// `false` if the broker has no room for the will. Then it may only replace one that the shard stores for this client.
-    /// That needs level 14.
+    /// `false` if the broker has no room for the will. Then the shard accepts it only if the client already has that room.
+    /// This needs level 14.
     pub may_add_will: bool,
     /// If the shard is to make client events: the description of the connection, encoded by the broker.
     pub watched: Option<Bytes>,

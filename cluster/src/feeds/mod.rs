@@ -89,7 +89,7 @@ pub trait FeedsHost: Send + Sync + 'static {
     fn log_bytes(&self) -> u64;
     /// Changes whenever that log has begun another segment.
     fn new_segments(&self) -> watch::Receiver<()>;
-    /// The bytes that each broker's retained messages and sessions take on disk.
+    /// The bytes that each broker's retained messages, sessions and ingests take on disk.
     fn unqueued_bytes(&self) -> BTreeMap<BrokerId, u64>;
     /// See [`Store::written`](rookery_storage::retained::store::Store::written).
     fn retained_written(&self) -> watch::Receiver<u64>;
@@ -275,7 +275,7 @@ impl Feeds {
         self.0.pressure.lock().own_disk()
     }
 
-    /// The bytes of each broker's queues, retained messages and sessions.
+    /// The bytes of each broker's queues, retained messages, sessions and ingests.
     pub fn stored_bytes(&self) -> BTreeMap<BrokerId, u64> {
         let unqueued = self.0.config.host.unqueued_bytes();
         self.0.pressure.lock().stored_bytes(unqueued)

@@ -104,7 +104,7 @@ pub(super) struct Pressure {
     usage: BTreeMap<BrokerId, BTreeMap<GroupId, BrokerUsage>>,
     /// Only brokers for which it is not the default.
     fills: BTreeMap<BrokerId, Fullness>,
-    /// The bytes of each broker's retained messages and sessions. Kept up to date only while a disk is low.
+    /// The bytes of each broker's retained messages, sessions and ingests. Kept up to date only while a disk is low.
     unqueued: BTreeMap<BrokerId, u64>,
     refusals: Refusals,
     has_changed: bool,
@@ -275,7 +275,7 @@ impl Pressure {
         !self.refusals.low_shards.is_empty()
     }
 
-    /// Takes the bytes of each broker's retained messages and sessions.
+    /// Takes the bytes of each broker's retained messages, sessions and ingests.
     pub(super) fn on_unqueued(&mut self, unqueued: BTreeMap<BrokerId, u64>) {
         self.unqueued = unqueued;
         self.find_large_brokers();

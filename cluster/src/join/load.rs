@@ -20,6 +20,8 @@ pub struct Load {
     pub shortages: Vec<Shortage>,
     /// Set while its disk has too little free space.
     pub disk_shortage: Option<DiskShortage>,
+    /// The brokers with an ingest whose backlog is full.
+    pub full_ingests: Vec<BrokerId>,
 }
 
 /// The broker that loads a node most.
@@ -27,7 +29,7 @@ pub struct Load {
 pub struct Overload {
     /// The broker.
     pub broker: BrokerId,
-    /// `connects`, `subscribes` or `publishes`.
+    /// `logins`, `connects`, `subscribes` or `publishes`.
     pub work: String,
     /// How many clients of all brokers wait at the node.
     pub waiting: u64,
@@ -77,18 +79,21 @@ fn from_bytes(broker: &[u8]) -> Option<BrokerId> {
 }
 
 impl From<proto::Load> for Load {
-    fn from(proto::Load { cpu_percent, disk_percent, overload, shortages, disk_shortage }: proto::Load) -> Self {
+    fn from(
+        proto::Load { cpu_percent, disk_percent, overload, shortages, disk_shortage, full_ingests }: proto::Load,
+    ) -> Self {
         let overload = overload
             .and_then(|it| Some(Overload { broker: from_bytes(&it.broker)?, work: it.work, waiting: it.waiting }));
         let shortages = shortages.into_iter().map(|it| Shortage { broker: from_bytes(&it.broker), part: it.part });
         let disk_shortage =
             disk_shortage.map(|it| DiskShortage { is_full: it.is_full, broker: from_bytes(&it.broker) });
-        Self { cpu_percent, disk_percent, overload, shortages: shortages.collect(), disk_shortage }
+        let full_ingests = full_ingests.iter().filter_map(|broker| from_bytes(broker)).collect();
+        Self { cpu_percent, disk_percent, overload, shortages: shortages.collect(), disk_shortage, full_ingests }
     }
 }
 
 impl From<Load> for proto::Load {
-    fn from(Load { cpu_percent, disk_percent, overload, shortages, disk_shortage }: Load) -> Self {
+    fn from(Load { cpu_percent, disk_percent, overload, shortages, disk_shortage, full_ingests }: Load) -> Self {
         let overload =
             overload.map(|it| proto::Overload { broker: to_bytes(it.broker), work: it.work, waiting: it.waiting });
         let shortage =
@@ -101,6 +106,7 @@ impl From<Load> for proto::Load {
             overload,
             shortages: shortages.into_iter().map(shortage).collect(),
             disk_shortage,
+            full_ingests: full_ingests.into_iter().map(to_bytes).collect(),
         }
     }
 }
@@ -117,6 +123,7 @@ mod tests {
             overload: Some(Overload { broker: BrokerId(7), work: "publishes".into(), waiting: 60 }),
             shortages: [Some(BrokerId(8)), None].map(|broker| Shortage { part: "buffer".into(), broker }).into(),
             disk_shortage: Some(DiskShortage { is_full: true, broker: Some(BrokerId(9)) }),
+            full_ingests: vec![BrokerId(10)],
         };
         assert_eq!(Load::from(proto::Load::from(load.clone())), load);
     }

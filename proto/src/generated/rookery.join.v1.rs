@@ -63,6 +63,9 @@ pub struct Load {
     /// Set while messages are refused, because its disk has too little free space.
     #[prost(message, optional, tag = "5")]
     pub disk_shortage: ::core::option::Option<DiskShortage>,
+    /// The brokers with an ingest whose backlog is full. Each has 16 bytes, big-endian.
+    #[prost(bytes = "bytes", repeated, tag = "6")]
+    pub full_ingests: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
 }
 /// A disk that is near its reserve.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -80,7 +83,7 @@ pub struct Overload {
     /// 16 bytes, big-endian.
     #[prost(bytes = "bytes", tag = "1")]
     pub broker: ::prost::bytes::Bytes,
-    /// "connects", "subscribes" or "publishes".
+    /// "logins", "connects", "subscribes" or "publishes".
     #[prost(string, tag = "2")]
     pub work: ::prost::alloc::string::String,
     /// How many clients of all brokers wait at the node.

@@ -11,7 +11,7 @@ use rookery_base::ids::{BrokerId, Epoch, GroupId, SessionId, SessionName};
 use rookery_base::limits::PUBLISH_TIMEOUT;
 use rookery_base::quota::{Limits, Quota};
 use rookery_broker::budgets::Budgets;
-use rookery_broker::core::{Addition, MemoryBudget as _};
+use rookery_broker::core::MemoryBudget as _;
 use rookery_broker::mqtt::codec::{Connack, ReasonCode};
 use rookery_broker::mqtt::session::CLAIM;
 use rookery_edge::local::Refused;
@@ -62,7 +62,7 @@ fn has_memory(budgets: &Budgets, broker: BrokerId, action: &NoteAction) -> bool 
         // The others end something, or record what a connection has done.
         _ => true,
     };
-    is_admitted || budgets.check_storing(broker, None, Addition::Bytes(footprint::of_note(bytes))).is_ok()
+    is_admitted || budgets.check_storing(broker, None, footprint::of_note(bytes)).is_ok()
 }
 
 impl Hubs {
@@ -236,7 +236,7 @@ mod tests {
             has_memory(&budgets, BrokerId(hub), &NoteAction::Change(vec![SessionId(1); sessions], edit))
         };
         assert_eq!([fits(1, 1), fits(1, 10_000)], [true, false]);
-        budgets.book_stored(BrokerId(1), Stored::default(), Stored { bytes: 15 << 20, largest: None });
+        budgets.book_stored(BrokerId(1), Stored::default(), Stored { bytes: 15 << 20, ..Stored::default() });
         assert_eq!([fits(1, 1), fits(2, 1)], [false, true]);
         let revocation = SessionChange::Edit(vec![Edit::Set("f".to_owned(), vec![0].into())]);
         for change in [revocation, SessionChange::Unsubscribe(None)] {

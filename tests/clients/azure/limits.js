@@ -1,7 +1,8 @@
 // The broker's rate limits, and what administrators see of a hub's clients.
 const assert = require("node:assert/strict");
+const { readFileSync } = require("node:fs");
 const { test } = require("node:test");
-const { RELIABLE, dev, hub, rookery, socket } = require("./support.js");
+const { RELIABLE, connect, dev, hub, node, rookery, socket, until } = require("./support.js");
 
 const TOO_FAST = "more packets per second than allowed";
 const limit = (name, setting) => rookery("broker", "update", name, "--namespace", dev.namespace, "--set", setting);
@@ -69,3 +70,20 @@ for (const kind of ["json", "device"]) {
     assert.equal((await receiver.frames.next()).data, "second");
   });
 }
+
+test("the full queues of one user do not stop a message to another", async (t) => {
+  const made = await hub(t, "hoarded");
+  await limit("hoarded", "queue_full=refuse");
+  await limit("hoarded", "queued_messages=16");
+  const ann = await made.json(1, { userId: "ann" }, RELIABLE);
+  await rookery("user", "create", "bob", "--password", "pw", "--broker", "hoarded", "--namespace", dev.namespace);
+  const tls = { ca: readFileSync(dev.ca), servername: `hoarded.${dev.namespace}.rookery.localhost` };
+  const kept = { clientId: "hoarder", clean: false, properties: { sessionExpiryInterval: 60 } };
+  const hoarder = await connect(t, `mqtts://${node(1).mqtts}`, { ...tls, ...kept, username: "bob", password: "pw" });
+  await hoarder.subscribeAsync("g", { qos: 1 });
+  await hoarder.endAsync();
+  const sender = await made.device(1);
+  await until(() => sender.publishAsync("g", "x", { qos: 1 }).then(() => false, (error) => error.code === 0x97));
+  await made.service(1).sendToUser("ann", 1);
+  assert.equal((await ann.frames.next()).data, 1);
+});

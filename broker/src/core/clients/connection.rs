@@ -109,7 +109,7 @@ pub(super) struct Claiming {
 pub struct ClaimedWill {
     /// Its size. 0 without a will.
     pub bytes: usize,
-    /// Why it may only replace a will that the shard stores.
+    /// Why the broker has no room for another will.
     pub lacking: Option<Lacking>,
 }
 

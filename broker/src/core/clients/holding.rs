@@ -10,7 +10,8 @@ use crate::mqtt::codec::Connect;
 /// What a decoded user property takes besides its texts, bytes.
 const USER_PROPERTY_BYTES: usize = 112;
 
-/// What is held of a connection's input: unfinished packets, its CONNECT, topic aliases and its last topic.
+/// What is held of a connection's input: unfinished packets, its CONNECT, topic aliases, its last topic, and open
+/// QoS 2 handshakes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Holding {
     /// The client's broker, once its credential is accepted.
@@ -24,15 +25,15 @@ impl Clients {
     #[inline]
     pub fn holding(&self, key: ConnKey) -> Option<Holding> {
         let conn = self.conn(key)?;
-        let (broker, topics) = match &conn.phase {
-            Phase::Active(client) => (Some(client.broker()), client.topic_bytes()),
+        let (broker, remembered) = match &conn.phase {
+            Phase::Active(client) => (Some(client.broker()), client.topic_bytes() + client.session().handshake_bytes()),
             Phase::Greeting(_) | Phase::Authenticating(_) => (None, 0),
             Phase::Queued(queued) => (Some(queued.admitted.broker), 0),
             Phase::Claiming(claiming) => (Some(claiming.admitted.broker), 0),
             Phase::Resuming(resuming) => (Some(resuming.client().broker()), 0),
             Phase::Closing => return None,
         };
-        Some(Holding { broker, bytes: conn.unread.capacity() + topics + conn.connect().map_or(0, bytes_of) })
+        Some(Holding { broker, bytes: conn.unread.capacity() + remembered + conn.connect().map_or(0, bytes_of) })
     }
 }
 

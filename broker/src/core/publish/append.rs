@@ -25,6 +25,10 @@ const SERVED_GROUPS: usize = 4096;
 
 const QUEUE_FULL: Ending = Ending::with(ReasonCode::QUOTA_EXCEEDED, "the queue of a subscriber is full");
 const BROKER_FULL: Ending = Ending::with(ReasonCode::QUOTA_EXCEEDED, "the broker's queues are full");
+const TOO_MANY_HANDSHAKES: Ending = Ending::with(
+    ReasonCode::QUOTA_EXCEEDED,
+    "QoS 2 messages without a PUBREL have used up the broker's share of this node's limits.session_mib",
+);
 
 /// The shards that get a message.
 #[derive(Debug)]
@@ -59,6 +63,14 @@ impl Core {
         self.tenants[tenant].matches(topic).full_queues.iter().any(|route| self.is_slow_queue(*route))
     }
 
+    /// Shards remember only the handshakes of publishers with sessions.
+    fn has_room_for_handshake(&self, origin: &Origin) -> bool {
+        let publisher = origin.session.and_then(|key| self.clients.client(key));
+        publisher
+            .filter(|client| client.session_name().is_some())
+            .is_none_or(|client| self.tenants.has_room_for_handshake(client.broker(), client.session().awaits_pubrel()))
+    }
+
     /// Checks that the shards of `plan` take a message now.
     pub(super) fn check_shards(
         &self,
@@ -90,6 +102,7 @@ impl Core {
             (plan.matches.full_queues.iter().any(|route| !self.is_slow_queue(*route)), QUEUE_FULL),
             (refusals.brokers.contains(&tenant.broker()), BROKER_FULL),
             (lacks_disk && !self.frees_disk(tenant.broker(), message), DISK_FULL),
+            (message.qos == QoS::ExactlyOnce && !self.has_room_for_handshake(origin), TOO_MANY_HANDSHAKES),
         ];
         reasons.into_iter().find(|(holds, _)| *holds).map_or(Ok(()), |(_, why)| Err(Obstacle::Refused(why)))
     }

@@ -1,7 +1,7 @@
 //! Counts the memory of a tenant's filters, sessions and wills on this worker, for the node's budget (P12).
 
 use rookery_base::ids::BrokerId;
-use rookery_shard::footprint::{self, SMALL_WILL_BYTES};
+use rookery_shard::footprint::SMALL_WILL_BYTES;
 use rookery_shard::worker_api::Owner;
 
 /// What a subscription takes besides its text, bytes: entries in the client, in the index and in the node's interest.
@@ -17,26 +17,6 @@ const WILDCARD_BYTES: usize = 32;
 const SESSION_BYTES: usize = 512;
 /// What a consumer takes for each shared queue or partition, in its worker, its link and the shard's leader, bytes.
 const CONSUMER_BYTES: usize = 1 << 10;
-
-/// What a client adds to the node's replicas of shards, with its [`footprint`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Addition {
-    /// A session, a filter, a note or a large will.
-    Bytes(usize),
-    /// A small delayed will. It is refused last, because its client cannot connect without it.
-    SmallWill(usize),
-}
-
-impl Addition {
-    /// For a will of this size. `None` if it does not count.
-    pub fn of_will(bytes: usize, is_delayed: bool) -> Option<Self> {
-        match footprint::of_connected_will(bytes, is_delayed) {
-            0 => None,
-            more if bytes <= SMALL_WILL_BYTES => Some(Self::SmallWill(more)),
-            more => Some(Self::Bytes(more)),
-        }
-    }
-}
 
 /// What a node lacks to store more for a broker's sessions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,11 +59,13 @@ pub trait MemoryBudget: Send + Sync + std::fmt::Debug {
 
     /// Whether the broker may keep `more` bytes for a client of `owner`.
     fn has_room(&self, broker: BrokerId, owner: Option<Owner>, more: usize) -> bool;
-    /// Checks that the node's replicas of shards have room for what a client of `owner` adds.
+    /// Checks that the node's replicas of shards have room for `more` bytes of a session or will of `owner`.
     ///
     /// # Errors
     /// What they lack.
-    fn check_storing(&self, broker: BrokerId, owner: Option<Owner>, addition: Addition) -> Result<(), Lacking>;
+    fn check_storing(&self, broker: BrokerId, owner: Option<Owner>, more: usize) -> Result<(), Lacking>;
+    /// Whether they have room for another open QoS 2 handshake. `has_others`: its publisher already has open ones.
+    fn has_room_for_handshake(&self, broker: BrokerId, has_others: bool) -> bool;
     /// What the node's replicas hold for the broker, bytes.
     fn stored_for(&self, broker: BrokerId) -> usize;
 }

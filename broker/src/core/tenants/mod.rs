@@ -28,7 +28,7 @@ use slab::Slab;
 pub use self::account::{MemoryLimit, Usage};
 pub use self::counts::{Counts, Figures, Traffic};
 pub use self::groups::{GroupId, Member};
-pub use self::kept_bytes::{Addition, Lacking, MemoryBudget, of_consumers, of_session, of_subscription, of_will};
+pub use self::kept_bytes::{Lacking, MemoryBudget, of_consumers, of_session, of_subscription, of_will};
 pub use self::matches::{Matches, Receiver};
 pub use self::options::Options;
 pub use self::quota::{Quota, Tally};
@@ -336,9 +336,7 @@ impl Tenants {
     ) -> Result<(), (&'static str, &'static str)> {
         let Subscriber { tenant, owner, is_stored, subscription_bytes } = client;
         let broker = self.table[tenant].broker();
-        if is_stored
-            && let Err(lacking) = self.check_storing(broker, owner, Addition::Bytes(footprint::of_filter(filter)))
-        {
+        if is_stored && let Err(lacking) = self.check_storing(broker, owner, footprint::of_filter(filter)) {
             return Err((lacking.label(), lacking.text()));
         }
         // A client without an owner is an identity of its own, which the budget does not count.
@@ -369,17 +367,19 @@ impl Tenants {
         }
     }
 
-    /// See [`MemoryBudget::check_storing`]. It also considers the disks of other nodes.
-    pub fn check_storing(&self, broker: BrokerId, owner: Option<Owner>, addition: Addition) -> Result<(), Lacking> {
-        let Some(budget) = self.budget.as_deref() else { return Ok(()) };
-        budget.check_storing(broker, owner, addition)?;
-        if let Addition::Bytes(more) = addition
-            && self.is_any_disk_full
-            && budget.stored_for(broker) + more > SESSION_BYTES_ON_FULL_DISK
-        {
+    /// See [`MemoryBudget::check_storing`]. It also considers the disks of other nodes, and never refuses 0 bytes.
+    pub fn check_storing(&self, broker: BrokerId, owner: Option<Owner>, more: usize) -> Result<(), Lacking> {
+        let Some(budget) = self.budget.as_deref().filter(|_| more > 0) else { return Ok(()) };
+        budget.check_storing(broker, owner, more)?;
+        if self.is_any_disk_full && budget.stored_for(broker) + more > SESSION_BYTES_ON_FULL_DISK {
             return Err(Lacking::AnyDisk);
         }
         Ok(())
+    }
+
+    /// See [`MemoryBudget::has_room_for_handshake`].
+    pub fn has_room_for_handshake(&self, broker: BrokerId, has_others: bool) -> bool {
+        self.budget.as_deref().is_none_or(|budget| budget.has_room_for_handshake(broker, has_others))
     }
 
     /// Something else that the broker keeps on this worker has changed from `before` to `now` bytes.

@@ -302,29 +302,65 @@ fn one_identity_leaves_an_eighth_of_the_memory_for_sessions_to_the_others() {
 #[test]
 fn delayed_wills_count_until_their_sessions_end() {
     let mut w = World::new();
-    assert_eq!(visit_until_refused(&mut w, |client| with_large_will(client, 600), "f"), Some(11));
+    assert_eq!(visit_until_refused(&mut w, |client| with_large_will(client, 600), "f"), Some(7));
     w.pass(Duration::from_secs(2000));
     assert_eq!(w.shard.state().view().tallies.get(&B), None);
 }
 
 #[test]
-fn small_delayed_wills_get_half_of_what_sessions_leave_and_their_clients_can_return() {
+fn a_client_keeps_the_room_for_its_delayed_will_when_new_sessions_take_the_rest() {
     let mut w = World::new();
-    let connect = |client: &str| Connect { client_id: client.into(), ..sessions::durable(false) };
-    let sessions = visit_until_refused(&mut w, connect, "f").expect("the share is used up");
     let mut replica = Replica::of(&mut w);
-    let mut admit =
-        |w: &mut World, n: usize, bytes, delay| replica.admit(w, with_will(&format!("0{n:04}"), bytes, delay));
+    let [_online, lost, fired] = [("online", 600), ("lost", 600), ("fired", 1)]
+        .map(|(client, delay)| replica.admit(&mut w, with_will(client, 900, delay)).expect("has room"));
+    w.run(Input::Closed { conn: lost });
+    w.run(Input::Closed { conn: fired });
+    w.pass(Duration::from_secs(30));
+    let connect = |client: &str| Connect { client_id: client.into(), ..sessions::durable(false) };
+    assert_eq!(visit_until_refused(&mut w, connect, "f"), Some(922), "of 936 without the wills");
 
-    let online = Vec::from_iter((0..sessions).map_while(|n| admit(&mut w, n, 900, 600)));
-    assert_eq!(online.len(), 22, "a sixteenth more than the sessions");
-    w.run(Input::Closed { conn: online[0] });
-    assert!(admit(&mut w, 0, 1000, 600).is_none(), "larger than the waiting will");
-    assert!(admit(&mut w, 0, 900, 600).is_some(), "replaces the waiting will");
-    assert!(admit(&mut w, 1, 900, 600).is_some(), "replaces the will of the current connection");
-    let undelayed = admit(&mut w, 100, 900, 0).expect("a will without a delay does not count");
-    assert!(admit(&mut w, 100, 900, 600).is_none(), "and so leaves no room for a delayed one");
+    let mut replica = Replica::of(&mut w);
+    for client in ["online", "lost", "fired"] {
+        assert!(replica.admit(&mut w, with_will(client, 1000, 600)).is_none(), "{client} has no room for more");
+        assert!(replica.admit(&mut w, with_will(client, 900, 600)).is_some(), "{client}");
+    }
+    let undelayed = replica.admit(&mut w, with_will("00000", 900, 0)).expect("needs no room");
+    assert!(replica.admit(&mut w, with_will("00000", 900, 600)).is_none());
     assert_eq!(w.sent(undelayed, Version::V5), [], "a refused client displaces nobody");
+}
+
+/// Publishes with QoS 2, and sends no PUBREL. Returns whether the message is accepted.
+fn opens_handshake(w: &mut World, conn: ConnKey, packet_id: u16) -> bool {
+    let publish =
+        Publish { topic: "t".into(), qos: QoS::ExactlyOnce, packet_id: Some(id(packet_id)), ..<_>::default() };
+    w.send(conn, &Packet::Publish(Box::new(publish)));
+    let [Packet::Pubrec(answer)] = &w.sent(conn, Version::V5)[..] else { panic!("no pubrec") };
+    answer.reason != ReasonCode::QUOTA_EXCEEDED
+}
+
+#[test]
+fn open_qos_2_handshakes_get_a_sixteenth_of_the_memory_for_sessions() {
+    let mut w = World::new();
+    let away = sessions::subscriber(&mut w, "t");
+    w.run(Input::Closed { conn: away });
+    let mut replica = Replica::of(&mut w);
+    let publishers = Vec::from_iter((0..8).map(|n| {
+        let connect = Connect { client_id: format!("p{n}"), ..sessions::durable(false) };
+        replica.admit(&mut w, connect).expect("has room")
+    }));
+    let mut opens = |w: &mut World, publisher: usize, packet_id| {
+        replica.book(w);
+        opens_handshake(w, publishers[publisher], packet_id)
+    };
+    let opened = (0..6).flat_map(|publisher| (1..=100).map(move |packet_id| (publisher, packet_id)));
+    assert_eq!(opened.take_while(|(publisher, packet_id)| opens(&mut w, *publisher, *packet_id)).count(), 512);
+    assert_eq!([1, 2].map(|packet_id| opens(&mut w, 7, packet_id)), [true, false], "others go on, one at a time");
+    assert!(w.core.holding(publishers[0]).is_some_and(|held| held.bytes > 100 * 100));
+
+    for packet_id in 1..=100 {
+        w.send(publishers[0], &Packet::Pubrel(Ack::new(id(packet_id), ReasonCode::SUCCESS)));
+    }
+    assert!(opens(&mut w, 7, 2));
 }
 
 #[test]
@@ -352,10 +388,8 @@ fn only_a_broker_with_few_sessions_gets_more_while_another_nodes_disk_is_full() 
     };
     w.step(Input::Feed(&FeedEvent::Refusals(Arc::new(full_disk))));
     assert_eq!(new_session(&mut w, "a"), ReasonCode::SUCCESS);
-    budgets.book_stored(B, Stored::default(), Stored { bytes: 16 << 20, largest: None });
+    budgets.book_stored(B, Stored::default(), Stored { bytes: 16 << 20, ..Stored::default() });
     assert_eq!(new_session(&mut w, "b"), ReasonCode::QUOTA_EXCEEDED);
-    let returning = try_to_connect(&mut w, World::admitted("a"), with_will("a", 100, 600));
-    assert_eq!(returning.1, ReasonCode::SUCCESS);
     w.step(Input::Feed(&FeedEvent::Refusals(Arc::default())));
     assert_eq!(new_session(&mut w, "b"), ReasonCode::SUCCESS);
 }

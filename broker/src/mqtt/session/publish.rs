@@ -7,6 +7,11 @@ use rookery_base::clock::Moment;
 use super::{Ending, Session};
 use crate::mqtt::codec::{PacketId, PublishRef, QoS, ReasonCode, Version};
 
+/// What a QoS 2 publish takes until its PUBREL, bytes.
+const HANDSHAKE_BYTES: usize = 12;
+/// The same with a persistent session, which also lists the shards and nodes that remember the publish.
+const STORED_HANDSHAKE_BYTES: usize = 320;
+
 /// What to do with a PUBLISH that the session accepted.
 #[derive(Debug)]
 pub enum Incoming {
@@ -25,6 +30,16 @@ impl Session {
     /// Bytes of the topic aliases that the client has set.
     pub fn alias_bytes(&self) -> usize {
         self.aliases.bytes()
+    }
+
+    /// Whether any QoS 2 publish of the client waits for its PUBREL.
+    pub fn awaits_pubrel(&self) -> bool {
+        !self.received.is_empty()
+    }
+
+    /// The memory for those publishes. Their number can exceed the Receive Maximum, up to all packet identifiers.
+    pub fn handshake_bytes(&self) -> usize {
+        self.received.len() * if self.feed().is_some() { STORED_HANDSHAKE_BYTES } else { HANDSHAKE_BYTES }
     }
 
     /// Checks a PUBLISH against the receive window and resolves its topic alias. [`super::allow::publish`] must have

@@ -14,9 +14,6 @@ use serde::{Deserialize, Serialize};
 use crate::tick::Timer;
 use crate::{ClaimKey, Effect, ShardState, footprint};
 
-/// A will may replace a shorter one within the same multiple of so many bytes. Many wills contain a time or an address.
-const SIZE_STEP: usize = 32;
-
 /// A will, as CONNECT had it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Will {
@@ -28,7 +25,7 @@ pub struct Will {
 
 impl Will {
     /// Whether it outlasts its connection, whose session has this expiry.
-    pub fn is_delayed(&self, session_expiry: u32) -> bool {
+    pub(crate) fn is_delayed(&self, session_expiry: u32) -> bool {
         self.delay > 0 && session_expiry > 0
     }
 }
@@ -42,25 +39,7 @@ pub(crate) struct DueWill {
     pub(crate) message: Bytes,
 }
 
-impl DueWill {
-    pub(crate) fn memory(&self) -> usize {
-        footprint::of_will(self.message.len())
-    }
-}
-
 impl ShardState {
-    /// Whether `will` takes the place of one that is as large, and is stored for as long. That is the client's waiting will,
-    /// or that of its current connection.
-    pub(crate) fn replaces_will(&self, key: &ClaimKey, will: &Will, session_expiry: u32) -> bool {
-        let holder = self.records.get(key).and_then(|record| self.attached.get(&record.held.claim.by));
-        let current = holder.and_then(|holder| {
-            holder.will.as_ref().filter(|its| its.is_delayed(holder.expiry) || !will.is_delayed(session_expiry))
-        });
-        let waiting = self.due_wills.get(key).map(|due| &due.message);
-        let steps = |message: &Bytes| message.len().div_ceil(SIZE_STEP);
-        current.map(|it| &it.message).into_iter().chain(waiting).any(|stored| steps(stored) >= steps(&will.message))
-    }
-
     /// Schedules a will in `delay` milliseconds. If an earlier will of the client still waits, that one is published
     /// now, because each belongs to the end of another connection.
     pub(crate) fn schedule_will(&mut self, key: &ClaimKey, epoch: Epoch, message: Bytes, delay: u64) {
@@ -150,7 +129,7 @@ impl ShardState {
         self.take_due(key);
         self.due.insert((will.at, key.clone()));
         self.set_timer(will.at, Timer::Will(key.clone()));
-        self.count_memory(key.broker, will.memory(), 0);
+        self.reserve_will_room(key, will.message.len());
         self.due_wills.insert(key.clone(), will);
         self.recount(key.broker, |tally| tally.wills += 1);
     }
@@ -161,7 +140,6 @@ impl ShardState {
         self.due.remove(&(will.at, key.clone()));
         self.unstarted.remove(&(will.at, Timer::Will(key.clone())));
         self.recount(key.broker, |tally| tally.wills -= 1);
-        self.count_memory(key.broker, 0, will.memory());
         Some(will)
     }
 

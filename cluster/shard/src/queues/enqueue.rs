@@ -56,6 +56,7 @@ impl ShardState {
                 }
                 next += 1;
             }
+            self.count_handshakes(run.broker);
             if let Some((ceiling, before)) = before {
                 out.must_report_usage |= ceiling.must_report(before, self.queued_of(run.broker));
             }

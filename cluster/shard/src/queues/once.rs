@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Queues;
 use super::append::{Handshake, Once};
+use crate::{ShardState, footprint};
 
 /// Open handshakes of one broker. Further messages are queued without being remembered.
 const HANDSHAKES: usize = 1 << 20;
@@ -55,6 +56,25 @@ impl Seen {
 
     pub(crate) fn forget(&mut self, broker: BrokerId) {
         self.0.remove(&broker);
+    }
+}
+
+impl ShardState {
+    /// Brings the broker's [`Tally::handshake_memory`](crate::Tally::handshake_memory) up to date.
+    pub(crate) fn count_handshakes(&mut self, broker: BrokerId) {
+        let own = self.queues.seen.0.get(&broker).map_or(0, |seen| seen.handshakes.len());
+        let moved = self.queues.brokers.get(&broker).map_or(0, |extras| extras.moved_handshakes.len());
+        let memory = footprint::of_handshakes(own + moved);
+        if self.tally(broker).handshake_memory != memory {
+            self.recount(broker, |tally| tally.handshake_memory = memory);
+        }
+    }
+
+    /// The same for all brokers.
+    pub(crate) fn count_all_handshakes(&mut self) {
+        for broker in Vec::from_iter(self.queues.seen.0.keys().chain(self.queues.brokers.keys()).copied()) {
+            self.count_handshakes(broker);
+        }
     }
 }
 

@@ -249,6 +249,7 @@ impl ShardState {
     /// These sessions have ended.
     pub(crate) fn end_awaited(&mut self, ended: &BTreeSet<SessionName>) -> Outcome {
         self.queues.end_publishers(ended);
+        self.count_all_handshakes();
         // During a move, a session that has left its shard may continue in another.
         let affected = self.queues.shared.iter().filter(|(key, shared)| {
             self.gate(key.broker) == Gate::Open && shared.sessions().any(|name| ended.contains(&name))

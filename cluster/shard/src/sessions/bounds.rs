@@ -53,6 +53,8 @@ pub struct Tally {
     pub shared: u32,
     /// The [`footprint`] of its sessions, their filters, and its wills.
     pub memory: usize,
+    /// The [`footprint`] of its publishers' open QoS 2 handshakes.
+    pub handshake_memory: usize,
     /// The identity whose sessions take the most memory, of those that have an owner.
     pub largest: Option<Owner>,
 }
@@ -162,10 +164,8 @@ impl ShardState {
 
     fn count_all_memory(&mut self) {
         let attached = self.attached.values().map(|it| (it.key.broker, it.memory()));
-        let delayed = self.due_wills.iter().map(|(key, will)| (key, &will.message));
-        let wills = delayed.chain(self.firing.iter().map(|((key, _), message)| (key, message)));
-        let wills = wills.map(|(key, message)| (key.broker, footprint::of_will(message.len())));
-        let sessions = self.sessions.iter().map(|(key, session)| (key.broker, session.memory(&key.client)));
+        let wills = self.firing.iter().map(|((key, _), message)| (key.broker, footprint::of_will(message.len())));
+        let sessions = self.sessions.iter().map(|(key, it)| (key.broker, it.memory(&key.client) + it.will_memory()));
         let mut sums = BTreeMap::<BrokerId, usize>::new();
         for (broker, bytes) in attached.chain(wills).chain(sessions).chain(self.staged_memory()) {
             *sums.entry(broker).or_default() += bytes;
@@ -178,6 +178,7 @@ impl ShardState {
     /// Counts everything from scratch.
     pub(crate) fn count_all(&mut self) {
         self.count_all_memory();
+        self.count_all_handshakes();
         let waiting = self.records.iter().filter(|(_, record)| record.waiting.is_some()).map(|(key, _)| key.broker);
         let wills = self.due_wills.keys().chain(self.firing.keys().map(|(key, _)| key)).map(|key| key.broker);
         let sessions = self.sessions.iter().map(|(key, session)| (key.broker, session.filter_bytes()));

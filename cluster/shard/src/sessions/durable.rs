@@ -42,6 +42,9 @@ pub(crate) struct Session {
     /// The owner of its last claim. Snapshots have it in a table of its own.
     #[serde(skip)]
     pub(crate) owner: Option<Owner>,
+    /// The size of the delayed will for which it [reserves memory](super::will_room). Snapshots have that in a table too.
+    #[serde(skip)]
+    pub(crate) will_room: u32,
 }
 
 impl Session {
@@ -54,7 +57,12 @@ impl Session {
         self.subscriptions.keys().map(|filter| filter_bytes(filter)).sum()
     }
 
-    /// Its [`footprint`] with its filters.
+    /// The [`footprint`] of its room for a will.
+    pub(crate) fn will_memory(&self) -> usize {
+        footprint::of_delayed_will(self.will_room as usize)
+    }
+
+    /// Its [`footprint`] with its filters, but without that room.
     pub(crate) fn memory(&self, client: &str) -> usize {
         let filters: usize = self.subscriptions.keys().map(|filter| footprint::of_filter(filter)).sum();
         footprint::of_session(client) + filters
@@ -88,10 +96,10 @@ pub(crate) struct Attached {
 }
 
 impl Attached {
-    /// The [`footprint`] of its wills.
+    /// The [`footprint`] of its will. A delayed one counts for the session instead.
     pub(crate) fn memory(&self) -> usize {
-        let of_own = |will: &Will| footprint::of_connected_will(will.message.len(), will.is_delayed(self.expiry));
-        self.will.as_ref().map_or(0, of_own) + self.forestalled.as_ref().map_or(0, DueWill::memory)
+        let will = self.will.as_ref().filter(|will| !will.is_delayed(self.expiry));
+        will.map_or(0, |will| footprint::of_connected_will(will.message.len()))
     }
 }
 
@@ -106,7 +114,6 @@ impl ShardState {
             let ends = session.ends.take();
             self.unschedule(key, ends);
             forestalled = self.cancel_will(key);
-            self.count_memory(key.broker, forestalled.as_ref().map_or(0, DueWill::memory), 0);
         } else if claim.session_expiry > 0 {
             let session = Session {
                 id: SessionId(epoch.0),
@@ -115,6 +122,7 @@ impl ShardState {
                 kept_for: None,
                 ends: None,
                 owner: None,
+                will_room: 0,
             };
             self.names.insert(session.id);
             self.add_queue(key, session.id);
@@ -147,6 +155,12 @@ impl ShardState {
                 self.attached.insert(claim.by, entry);
             }
             (None, None) => {}
+        }
+        if grant.is_some() {
+            match self.attached.get(&claim.by).map_or(0, Attached::delayed_will_bytes) {
+                0 => self.free_will_room(key),
+                bytes => self.reserve_will_room(key, bytes),
+            }
         }
         grant
     }
@@ -239,6 +253,7 @@ impl ShardState {
         if let Some(id) = self.sessions.get(key).map(|session| session.id) {
             self.end_queue(id.into(), Fate::SessionEnded);
             self.end_restriction(key, id);
+            self.free_will_room(key);
             self.set_owner(key, None);
         }
         let Some(session) = self.sessions.remove(key) else { return };

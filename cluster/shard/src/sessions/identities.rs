@@ -10,11 +10,16 @@ use crate::{ClaimKey, SessionUse, ShardLimits, ShardState};
 /// A session takes about as much memory as short filters that count so many bytes.
 const SESSION_AS_FILTER_BYTES: u64 = 96;
 
+/// So many bytes of memory weigh as much as one byte of short filters.
+const MEMORY_PER_FILTER_BYTE: u64 = 5;
+
 /// The sessions of one broker that have an owner.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Identities {
     sessions: Holdings<Owner>,
     filter_bytes: Holdings<Owner>,
+    /// The memory that they reserve for wills.
+    wills: Holdings<Owner>,
 }
 
 impl ShardState {
@@ -33,14 +38,16 @@ impl ShardState {
     pub(crate) fn set_owner(&mut self, key: &ClaimKey, owner: Option<Owner>) {
         let Some(session) = self.sessions.get_mut(key).filter(|session| session.owner != owner) else { return };
         let bytes = session.filter_bytes() + self.restrictions.bytes_of(session.id);
+        let for_will = session.will_memory() as u64;
         let held = self.identities.entry(key.broker).or_default();
         self.queues.set_owner(session.id, owner);
         if let Some(former) = std::mem::replace(&mut session.owner, owner) {
             held.sessions.resize(former, 1, 0);
             held.filter_bytes.resize(former, bytes, 0);
+            held.wills.resize(former, for_will, 0);
         }
         if let Some(owner) = owner {
-            held.add(owner, bytes);
+            held.add(owner, bytes, for_will);
         } else if held.sessions.is_empty() {
             self.identities.remove(&key.broker);
         }
@@ -58,6 +65,14 @@ impl ShardState {
         }
     }
 
+    /// Counts that a session of `owner` reserves `new` bytes of memory for its will, instead of `old` ones.
+    pub(crate) fn resize_wills(&mut self, broker: BrokerId, owner: Owner, old: usize, new: usize) {
+        if let Some(held) = self.identities.get_mut(&broker) {
+            held.wills.resize(owner, old as u64, new as u64);
+            self.note_largest(broker);
+        }
+    }
+
     /// Updates [`Tally::largest`](crate::Tally::largest).
     fn note_largest(&mut self, broker: BrokerId) {
         let largest = self.identities.get(&broker).and_then(Identities::largest);
@@ -70,7 +85,8 @@ impl ShardState {
     pub(crate) fn count_identities(&mut self) {
         for (key, session) in &self.sessions {
             if let Some(owner) = session.owner {
-                self.identities.entry(key.broker).or_default().add(owner, session.filter_bytes());
+                let held = self.identities.entry(key.broker).or_default();
+                held.add(owner, session.filter_bytes(), session.will_memory() as u64);
                 self.queues.set_owner(session.id, Some(owner));
             }
         }
@@ -93,12 +109,13 @@ impl Identities {
     }
 
     fn largest(&self) -> Option<Owner> {
-        let size = |it: &Owner| self.held_by(*it).weight();
-        self.sessions.largest().into_iter().chain(self.filter_bytes.largest()).max_by_key(size)
+        let size = |it: &Owner| self.held_by(*it).weight() + self.wills.amount(*it) / MEMORY_PER_FILTER_BYTE;
+        [&self.sessions, &self.filter_bytes, &self.wills].into_iter().filter_map(Holdings::largest).max_by_key(size)
     }
 
-    fn add(&mut self, owner: Owner, filter_bytes: u64) {
+    fn add(&mut self, owner: Owner, filter_bytes: u64, for_will: u64) {
         self.sessions.resize(owner, 0, 1);
         self.filter_bytes.resize(owner, 0, filter_bytes);
+        self.wills.resize(owner, 0, for_will);
     }
 }

@@ -241,3 +241,30 @@ fn an_identity_with_all_sessions_and_filters_leaves_half_as_many_to_the_others()
     s.apply(Command::Forget { broker: B });
     assert!(s.state.identities.is_empty());
 }
+
+#[test]
+fn wills_from_before_an_upgrade_get_their_room() {
+    let mut s = Shard::default();
+    s.apply(Command::Level { to: Level::QUEUES_IN_USE });
+    for client in ["a", "b"] {
+        assert!(granted(&s.claim(key(B, client), 100)));
+    }
+    s.lose(key(B, "b"), 100);
+    let before = s.state.tally(B).memory;
+    assert!(s.state.snapshot()[0] <= 9, "0.2.0 can read it");
+    s.apply(Command::Level { to: Level::BOUNDED_WILLS });
+    assert_eq!(s.state.tally(B).memory - before, 2 * footprint::of_delayed_will(b"gone".len()));
+}
+
+#[test]
+fn the_wills_of_an_identity_count_towards_the_largest() {
+    let mut s = Shard::default();
+    s.apply(Command::Level { to: Level::BOUNDED_WILLS });
+    assert!(s.claim_as(Some(Owner::MIN), "a") && s.claim_as(Some(Owner::MIN), "b") && s.claim_as(Some(ANONYMOUS), "c"));
+    assert_eq!(s.state.tally(B).largest, Some(Owner::MIN));
+    s.state.reserve_will_room(&key(B, "c"), 1000);
+    assert_eq!(s.state.tally(B).largest, Some(ANONYMOUS));
+    s.lose(key(B, "c"), 100);
+    assert!(s.claim_as(Some(ANONYMOUS), "c"), "this time without a will");
+    assert_eq!(s.state.tally(B).largest, Some(Owner::MIN));
+}

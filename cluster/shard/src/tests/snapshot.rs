@@ -99,6 +99,7 @@ fn a_queue_of_ends_without_sessions_comes_to_its_end() {
         kept_for: None,
         ends: Some(40),
         owner: None,
+        will_room: 0,
     };
     let mut state = ShardState { sessions: [(key(), Box::new(session))].into(), ..ShardState::default() };
     state.ending = [(5, key()), (40, key())].into();

@@ -86,9 +86,9 @@ impl ShardState {
 
     /// Its filters are announced already, and its memory is counted.
     fn install_session(&mut self, key: &ClaimKey, id: SessionId, record: SessionRecord<'_>, source_time: u64) {
-        let SessionRecord { session, original_id, owner, restriction, note, will } = record;
+        let SessionRecord { session, original_id, owner, will_room, restriction, note, will } = record;
         let mut session = session.into_owned();
-        session.id = id;
+        (session.id, session.will_room) = (id, will_room);
         self.queues.original_ids.insert(id.into(), original_id);
         let left = session.ends.take().map(|ends| ends.saturating_sub(source_time));
         if session.home.take().is_some() {
@@ -158,6 +158,7 @@ impl ShardState {
             }
         }
         self.rename(broker, &names);
+        self.count_handshakes(broker);
         self.forget_if_no_queues(broker);
     }
 }

@@ -11,7 +11,7 @@ use crate::queues::extras::QueueExtras;
 use crate::sessions::durable::Session;
 use crate::sessions::restrictions::Restriction;
 use crate::worker_api::Owner;
-use crate::{NamedPartition, Note, NoteId, PartitionOptions, Queue, ShardState, SharedQueue, is_queued};
+use crate::{NamedPartition, Note, NoteId, PartitionOptions, Queue, ShardState, SharedQueue, footprint, is_queued};
 
 /// Its IDs and deadlines are those of the source. It borrows from the state, because a pass encodes every record.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -38,6 +38,7 @@ pub(super) struct SessionRecord<'a> {
     /// The ID with which the session was created, in whichever shard.
     pub original_id: SessionId,
     pub owner: Option<Owner>,
+    pub will_room: u32,
     pub restriction: Option<Cow<'a, Restriction>>,
     pub note: Option<Cow<'a, Note>>,
     /// A will waits for its delay only while its session lasts.
@@ -73,7 +74,8 @@ impl Record<'_> {
 
     /// The memory of its session. It counts while the record is staged, so there is room for the installation.
     pub fn memory(&self) -> usize {
-        self.session().map_or(0, |session| session.memory(&self.client))
+        let Kind::Session(record) = &self.kind else { return 0 };
+        record.session.memory(&self.client) + footprint::of_delayed_will(record.will_room as usize)
     }
 
     /// The sessions and shared queues that it names.
@@ -93,6 +95,7 @@ impl ShardState {
                 session: Cow::Borrowed(session),
                 original_id: self.queues.original_ids.get(&id).copied().unwrap_or(session.id),
                 owner: session.owner,
+                will_room: session.will_room,
                 restriction: self.restrictions.get(id).map(Cow::Borrowed),
                 note: self.note(NoteId::Session(session.id)).map(Cow::Borrowed),
                 will: self.due_wills.get(key).map(Cow::Borrowed),

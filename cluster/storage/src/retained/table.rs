@@ -36,6 +36,8 @@ use super::{CopyEffect, Record, Time};
 pub(super) const CHANGES_AT_ONCE: usize = 256;
 /// What a record takes besides its topic and its message, in the index and on disk, bytes.
 const RECORD_BYTES: usize = 64;
+/// A namespace that cannot take this much more has exhausted its share, in bytes.
+const EXHAUSTED_BYTES: usize = 64 << 10;
 
 /// The records of all brokers, by topic.
 #[derive(Debug)]
@@ -277,6 +279,13 @@ impl Table {
         } else {
             Ok(())
         }
+    }
+
+    /// The largest of the brokers whose namespace has nearly used up its share of the memory.
+    pub fn short_of_memory(&self) -> Option<BrokerId> {
+        let is_short = |broker, held| !self.memory.has_room(broker, EXHAUSTED_BYTES + reserve(held));
+        let all = self.brokers.iter().map(|(broker, topics)| (topics.totals.memory, *broker));
+        all.filter(|(held, broker)| is_short(*broker, *held)).max().map(|(_, broker)| broker)
     }
 
     /// The broker's messages count for this namespace's share of the node.

@@ -8,7 +8,7 @@ use parking_lot::{Mutex, RwLock};
 use rookery_base::blocking::spawn_blocking;
 use rookery_base::consensus::BoxFuture;
 use rookery_base::disk::SystemDisk;
-use rookery_base::ids::{Incarnation, IngestId, NodeId};
+use rookery_base::ids::{BrokerId, Incarnation, IngestId, NodeId};
 use rookery_base::names::named;
 use rookery_base::threads::Threads;
 use rookery_broker::core::{IngestBatch, Logged};
@@ -150,6 +150,13 @@ impl IngestFeature {
             started.map_err(|why| format!("node {} does not take its turn: {why}", named(next)))
         };
         rebuild::start(&log, wanted, Box::pin(pass_on))
+    }
+
+    /// The progress of each ingest that has a log on this node, with its broker. Deleted ingests are left out.
+    pub fn progress_by_broker(&self) -> Vec<(BrokerId, Progress)> {
+        let state = self.context.metadata.view();
+        let all = self.logs().into_iter().flat_map(|logs| logs.progress());
+        all.filter_map(|(id, progress)| Some((state.ingest(id)?.broker, progress))).collect()
     }
 
     /// The metrics of the ingests that have a log on this node.

@@ -4,15 +4,29 @@
 //! other one waiting or running.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
-use rookery_base::clock::SharedClock;
+use rookery_base::clock::{Moment, SharedClock};
+use rookery_base::ids::BrokerId;
 use rookery_base::quota::{FairQueue, Holder};
 use rookery_base::threads::Threads;
 use rookery_broker::core::AuthRequest;
 use tokio::sync::oneshot;
 
 use crate::auth::Denied;
+
+/// The queue counts as a backlog if it has not been empty for so long.
+const BACKLOG_AFTER: Duration = Duration::from_secs(3);
+
+/// Clients that wait for the hash of their password.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LoginBacklog {
+    /// How many they are.
+    pub waiting: usize,
+    /// The broker that has the most of them.
+    pub broker: BrokerId,
+}
 
 /// The threads and their queue. The caller bounds how many hashes wait.
 pub(super) struct Hashing {
@@ -25,6 +39,8 @@ struct Schedule {
     /// Without the spare one.
     threads: usize,
     waiting: FairQueue<Job>,
+    /// When the queue was last empty.
+    waiting_since: Moment,
     /// The broker of each hash that is being computed.
     running: Vec<Holder>,
 }
@@ -50,8 +66,12 @@ impl Job {
 }
 
 impl Schedule {
+    fn new(threads: usize) -> Self {
+        Self { threads, waiting: FairQueue::default(), waiting_since: Moment::default(), running: Vec::new() }
+    }
+
     /// Returns the job if a thread is to start it now.
-    fn add(&mut self, job: Job) -> Option<Job> {
+    fn add(&mut self, now: Moment, job: Job) -> Option<Job> {
         if job.is_abandoned() {
             return None;
         }
@@ -60,9 +80,17 @@ impl Schedule {
             self.running.push(job.broker);
             return Some(job);
         }
+        if self.waiting.is_empty() {
+            self.waiting_since = now;
+        }
         let group = job.group;
         self.waiting.push(&group, job);
         None
+    }
+
+    fn backlog(&self, now: Moment) -> Option<LoginBacklog> {
+        let job = self.waiting.item_of_longest().filter(|_| now.since(self.waiting_since) >= BACKLOG_AFTER)?;
+        Some(LoginBacklog { waiting: self.waiting.len(), broker: job.broker.broker_id()? })
     }
 
     /// A thread has finished a job of `broker`. Returns its next job.
@@ -81,8 +109,12 @@ impl Schedule {
 
 impl Hashing {
     pub(super) fn new(threads: usize, clock: SharedClock) -> Self {
-        let schedule = Schedule { threads, waiting: FairQueue::default(), running: Vec::new() };
+        let schedule = Schedule::new(threads);
         Self { threads: Threads::on_demand("passwords", threads + 1), schedule: Arc::new(Mutex::new(schedule)), clock }
+    }
+
+    pub(super) fn backlog(&self) -> Option<LoginBacklog> {
+        self.schedule.lock().backlog(self.clock.now())
     }
 
     /// Calls `verify` with the request's password when its turn comes. If the client hangs up or the receiver is dropped
@@ -96,7 +128,7 @@ impl Hashing {
     ) -> oneshot::Receiver<Verdict> {
         let (answer, receiver) = oneshot::channel();
         let job = Job { broker, group: broker.client(&address_group), request, verify: Box::new(verify), answer };
-        let started = self.schedule.lock().add(job);
+        let started = self.schedule.lock().add(self.clock.now(), job);
         if let Some(job) = started {
             let schedule = self.schedule.clone();
             let clock = self.clock.clone();
@@ -122,10 +154,8 @@ fn run(first: Job, schedule: &Mutex<Schedule>, clock: &SharedClock) {
 #[cfg(test)]
 mod tests {
     use std::sync::mpsc;
-    use std::time::Duration;
 
     use rookery_base::clock::SystemClock;
-    use rookery_base::ids::BrokerId;
 
     use super::*;
     use crate::admission::checks::tests::request;
@@ -155,6 +185,20 @@ mod tests {
         assert!(queued.try_recv().is_err(), "the busy broker does not get the spare thread");
         drop(release);
         assert_eq!(answer(queued).await, Some(false));
+    }
+
+    #[test]
+    fn a_queue_that_lasts_names_the_broker_with_the_most_clients() {
+        let mut schedule = Schedule::new(1);
+        let began = Moment(Duration::from_secs(100));
+        let _answers = [QUIET, BUSY, BUSY, QUIET, BUSY].map(|broker| {
+            let (answer, receiver) = oneshot::channel();
+            let (group, verify) = (broker.client(&0), Box::new(|_: &[u8]| Ok(())));
+            schedule.add(began, Job { broker, group, request: request(1).into(), verify, answer });
+            receiver
+        });
+        assert_eq!(schedule.backlog(began + BACKLOG_AFTER / 2), None);
+        assert_eq!(schedule.backlog(began + BACKLOG_AFTER), Some(LoginBacklog { waiting: 3, broker: BrokerId(1) }));
     }
 
     #[tokio::test]

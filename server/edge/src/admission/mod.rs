@@ -26,6 +26,7 @@ use tokio::runtime::Handle;
 use self::catch_up::CatchUp;
 use self::checks::Checks;
 use self::guesses::Guesses;
+pub use self::hashing::LoginBacklog;
 pub use self::host_name::{NameOf, broker_of_name};
 use self::logins::Logins;
 use self::rules::{admit_certified, admit_key, admit_verified, certificate_decides};

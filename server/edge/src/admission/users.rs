@@ -14,7 +14,7 @@ use rookery_metadata::{AuthType, State};
 use super::Admission;
 use super::checks::{Check, kib_of};
 use super::guesses::digest;
-use super::hashing::Hashing;
+use super::hashing::{Hashing, LoginBacklog};
 use super::rules::{client_id_of_user, shown};
 use super::upgrades::Upgrades;
 use crate::auth::{Denied, GoodPasswords, PasswordHash, Verified, anonymous, user};
@@ -58,6 +58,11 @@ impl Passwords {
 }
 
 impl Admission {
+    /// The clients that wait for slow password hashes, if some have had to wait for several seconds.
+    pub fn login_backlog(&self) -> Option<LoginBacklog> {
+        self.passwords.hashing.backlog().max(self.passwords.argon2_hashing.backlog())
+    }
+
     /// Finds out who a client without a credential of the cluster is. [`Denied::Unknown`] as `denied` means that this is the
     /// thread of a worker, and that the password may yet turn out to be such a credential.
     pub(super) fn identify(

@@ -29,7 +29,8 @@ pub fn load(load: &Load, backlog: &Backlog, state: &State, page: &mut Page) {
     let waiting = load.overload.iter().map(|overload| (bottleneck, Some(overload.broker)));
     let memory = load.shortages.iter().map(|it| ("memory", it.broker));
     let disk_space = load.disk_shortage.iter().map(|it| ("disk_space", it.broker));
-    let labelled = waiting.chain(memory).chain(disk_space).map(|(bottleneck, broker)| {
+    let ingests = load.full_ingests.iter().map(|broker| ("ingest_backlog", Some(*broker)));
+    let labelled = waiting.chain(memory).chain(disk_space).chain(ingests).map(|(bottleneck, broker)| {
         let [namespace, broker] = broker_labels(state, broker);
         [("bottleneck", bottleneck.to_owned()), namespace, broker]
     });

@@ -21,7 +21,7 @@ pub fn budgets(budgets: &Budgets, page: &mut Page) {
     let [.., sessions] = &fills;
     page.gauge(
         "rookery_session_bytes",
-        "Memory of sessions, their filters and wills in this node's shards.",
+        "Memory of sessions, filters, wills and open QoS 2 handshakes in this node's shards.",
         sessions.used,
     );
     page.gauges(

@@ -1,11 +1,13 @@
 //! Measures this node's load and finds its bottleneck. The status and the metrics show both, and file merges wait
 //! while the node is saturated.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use rookery_base::disk::PacedDisk;
+use rookery_base::ids::BrokerId;
 use rookery_base::thread_times::{self, ThreadTimes};
 use rookery_broker::WorkerStats;
 use rookery_broker::budgets::Fill;
@@ -42,9 +44,10 @@ pub async fn watch(
         let load = Load {
             cpu_percent: percent(thread_times::busiest(&threads_before, &threads, shard_threads)),
             disk_percent: percent(disk.busy_time().saturating_sub(disk_before)),
-            overload: overload(backlog(&admin.cells)),
+            overload: overload(backlog(&admin.cells)).or_else(|| overload_of_logins(&admin.cells)),
             shortages: shortages(&admin.cells),
             disk_shortage: disk_shortage(&admin.cells),
+            full_ingests: full_ingests(&admin),
         };
         is_saturated.store(load.bottleneck().is_some() || load.overload.is_some(), Ordering::Relaxed);
         admin.links.set_load(load);
@@ -64,10 +67,17 @@ fn overload(backlog: Backlog) -> Option<Overload> {
     backlog.overload.map(|it| Overload { broker: it.broker, work: it.work.label().to_owned(), waiting })
 }
 
+fn overload_of_logins(cells: &Cells) -> Option<Overload> {
+    let backlog = cells.cluster().admission.login_backlog()?;
+    Some(Overload { broker: backlog.broker, work: "logins".to_owned(), waiting: backlog.waiting as u64 })
+}
+
 fn shortages(cells: &Cells) -> Vec<Shortage> {
     let buffers = cells.all().filter_map(|cell| Some(cell.stats.lock().as_ref()?.accountant.fill()));
     let shortage = |fill: Fill| Shortage { part: fill.part.to_owned(), broker: fill.largest.map(|(broker, _)| broker) };
-    buffers.chain(cells.cluster().budgets.fills()).filter(|fill| fill.is_exhausted).map(shortage).collect()
+    let exhausted = buffers.chain(cells.cluster().budgets.fills()).filter(|fill| fill.is_exhausted).map(shortage);
+    let retaining = cells.all().find_map(|cell| cell.store.short_of_memory());
+    exhausted.chain(retaining.map(|broker| Shortage { part: "retained".to_owned(), broker: Some(broker) })).collect()
 }
 
 fn disk_shortage(cells: &Cells) -> Option<DiskShortage> {
@@ -76,4 +86,9 @@ fn disk_shortage(cells: &Cells) -> Option<DiskShortage> {
     let stored = feeds.iter().flat_map(|feeds| feeds.stored_bytes()).filter(|(_, bytes)| *bytes > 0);
     let broker = stored.max_by_key(|(_, bytes)| *bytes).map(|(broker, _)| broker);
     Some(DiskShortage { is_full: fill == DiskFill::Full, broker })
+}
+
+fn full_ingests(admin: &Admin) -> Vec<BrokerId> {
+    let full = admin.features.ingest.progress_by_broker().into_iter().filter(|(_, progress)| progress.full);
+    Vec::from_iter(BTreeSet::from_iter(full.map(|(broker, _)| broker)))
 }

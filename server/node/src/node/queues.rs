@@ -108,6 +108,10 @@ impl FeedsHost for QueueHost {
         for (broker, bytes) in self.budgets.storing_most() {
             *all.entry(broker).or_default() += bytes as u64;
         }
+        let ingests = self.services.upgrade().map(|services| services.features.ingest.progress_by_broker());
+        for (broker, progress) in ingests.into_iter().flatten() {
+            *all.entry(broker).or_default() += progress.backlog_bytes + progress.copied_bytes;
+        }
         all
     }
 

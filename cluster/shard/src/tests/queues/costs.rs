@@ -46,7 +46,7 @@ fn an_absent_session_takes_little_memory_and_is_not_copied() {
     let encoding = measure(|| snapshot = state.snapshot());
     let (_, restored) = with_bytes_each(|| ShardState::restore(&snapshot).unwrap());
     let death = measure(|| _ = state.apply(Command::Expire { incarnation: A }, &mut Vec::new()));
-    assert!(grown.max(restored) < 900, "{grown} bytes for a session, and {restored} after a start");
+    assert!(grown.max(restored) < 910, "{grown} bytes for a session, and {restored} after a start");
     assert!(snapshot.len() as u64 / DEVICES < 100, "{} bytes", snapshot.len());
     assert!(encoding.count_total < 100, "a snapshot allocates for each session: {encoding:?}");
     assert!(death.bytes_total < 4 * DEVICES, "the death of a node concerns absent sessions: {death:?}");

@@ -393,6 +393,11 @@ impl Store {
         self.shared.table.read().totals_of(broker)
     }
 
+    /// See [`Table::short_of_memory`].
+    pub fn short_of_memory(&self) -> Option<BrokerId> {
+        self.shared.table.read().short_of_memory()
+    }
+
     /// For how long publishes, here or on other nodes, have been waiting for this disk. `None` if none waits.
     pub fn disk_wait(&self) -> Option<Duration> {
         let since = self.shared.queue.lock().waiting_since?;

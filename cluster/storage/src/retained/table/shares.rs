@@ -77,6 +77,22 @@ mod tests {
     }
 
     #[test]
+    fn a_broker_is_named_before_its_messages_are_refused() {
+        let mut table = Table::within(Space { memory: 2 << 20, disk: 1 << 30, cache: 0 });
+        let (broker, record) = (BrokerId(1), put(stamp(0, 1), "x"));
+        table.assign(broker, Holder::namespace(AccountId(1), NamespaceId(1)));
+        let mut named = Vec::new();
+        for topic in (0..).map(|n| format!("{n:01000}")) {
+            named.push(table.short_of_memory());
+            if table.room(broker, &topic, 1, Bounds::default()).is_err() {
+                break;
+            }
+            table.merge(Moment::default(), broker, &topic, record.clone(), Source::Published);
+        }
+        assert_eq!([named[named.len() * 3 / 4], named[named.len() - 1]], [None, Some(broker)]);
+    }
+
+    #[test]
     fn one_identity_leaves_an_eighth_of_the_share_to_the_others() {
         let mut table = Table::within(Space { memory: 160 * (1000 + RECORD_BYTES), disk: 1 << 30, cache: 0 });
         let broker = BrokerId(1);

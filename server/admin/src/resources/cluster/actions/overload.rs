@@ -8,8 +8,8 @@ use rookery_cluster::join::load::{Bottleneck, DiskShortage, Shortage};
 use crate::api::health::{Seen, listed};
 
 impl Seen<'_> {
-    /// One message for each broker whose clients wait for admission, for each exhausted memory budget, and for disks
-    /// without room.
+    /// One message for each broker whose clients wait for admission, for each exhausted memory budget, for disks
+    /// without room, and for each broker with a full ingest.
     pub(super) fn overloads(&self) -> Vec<String> {
         let mut waiting = BTreeMap::<(BrokerId, &str), u64>::new();
         for overload in self.reports.values().flatten().filter_map(|report| report.load.overload.as_ref()) {
@@ -22,7 +22,10 @@ impl Seen<'_> {
         let shortages = self.reported(|report| report.load.shortages.clone()).into_iter();
         let memory = shortages.map(|(shortage, nodes)| self.shortage(&shortage, &nodes));
         let disks = self.reported(|report| report.load.disk_shortage).into_iter();
-        slowed.chain(memory).chain(disks.map(|(shortage, nodes)| self.disk_shortage(shortage, &nodes))).collect()
+        let disks = disks.map(|(shortage, nodes)| self.disk_shortage(shortage, &nodes));
+        let ingests = self.reported(|report| report.load.full_ingests.clone()).into_iter();
+        let ingests = ingests.map(|(broker, nodes)| self.full_ingest(broker, &nodes));
+        slowed.chain(memory).chain(disks).chain(ingests).collect()
     }
 
     fn bottleneck(&self) -> String {
@@ -50,6 +53,13 @@ impl Seen<'_> {
         let holder = broker.map(|broker| format!("; {} stores the most", self.broker(broker))).unwrap_or_default();
         let nodes = self.nodes(nodes);
         format!("the disk of {nodes} is nearly full, so queued and retained messages are refused for {refused}{holder}")
+    }
+
+    fn full_ingest(&self, broker: BrokerId, nodes: &[NodeId]) -> String {
+        let (broker, nodes) = (self.broker(broker), self.nodes(nodes));
+        format!(
+            "an ingest of {broker} takes no data on {nodes}, because its backlog is full; see `rookery ingest status`"
+        )
     }
 
     fn broker(&self, id: BrokerId) -> String {

@@ -166,6 +166,12 @@ fn an_overload_is_named_with_its_broker_and_its_bottleneck() {
              and new sessions for those that have many; broker {broker} stores the most"
         )]
     );
+    assert_eq!(
+        warnings([Load { full_ingests: vec![broker], ..<_>::default() }, Load::default(), Load::default()]),
+        [format!(
+            "an ingest of broker {broker} takes no data on node a, because its backlog is full; see `rookery ingest status`"
+        )]
+    );
 }
 
 /// The failures that a cluster survives, and the status warnings, given the `voters` of each group.
