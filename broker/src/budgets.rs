@@ -189,8 +189,8 @@ impl MemoryBudget for Budgets {
         self.stored.lock().check(broker, owner, more)
     }
 
-    fn has_room_for_handshake(&self, broker: BrokerId, has_others: bool) -> bool {
-        self.stored.lock().has_room_for_handshake(broker, has_others)
+    fn has_room_for_handshake(&self, broker: BrokerId, may_repeat: bool) -> bool {
+        self.stored.lock().has_room_for_handshake(broker, may_repeat)
     }
 
     fn stored_for(&self, broker: BrokerId) -> usize {

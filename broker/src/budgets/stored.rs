@@ -11,13 +11,13 @@ use super::{Fill, Payer};
 use crate::core::Lacking;
 use crate::identities::ByIdentity;
 
-/// Open QoS 2 handshakes may take one of so many parts of the memory.
+/// Open QoS 2 handshakes can always take one of so many parts of the memory.
 const HANDSHAKE_PARTS: usize = 8;
 
 #[derive(Debug)]
 pub(super) struct StoredShares {
     brokers: Shares,
-    /// A part of `brokers`. It has a limit of its own, so that a broker at its limit of sessions can still publish.
+    /// A part of `brokers`. It has an allowance of its own, so that a broker at its limit of sessions can still publish.
     handshakes: Shares,
     /// All bytes of a broker in a replica count for its largest identity there.
     identities: ByIdentity,
@@ -65,12 +65,15 @@ impl StoredShares {
         if fits { Ok(()) } else { Err(Lacking::Disk) }
     }
 
-    /// Whether a publisher may open another handshake. The last quarter of the broker's share is for those that have none.
-    pub fn has_room_for_handshake(&self, broker: BrokerId, has_others: bool) -> bool {
-        match has_others {
-            true => self.handshakes.has_room_to_keep(Payer::Broker(broker), 1),
-            false => self.handshakes.has_room(Payer::Broker(broker), 1),
+    /// Whether a publisher may open another handshake. New ones leave room for new sessions, and for repeated publishes:
+    /// a client must repeat those before it can release them.
+    pub fn has_room_for_handshake(&self, broker: BrokerId, may_repeat: bool) -> bool {
+        let payer = Payer::Broker(broker);
+        if may_repeat {
+            return self.handshakes.has_room(payer, 1)
+                || self.brokers.has_room_to_store(payer, reserve(self.held(broker)) / 2);
         }
+        self.handshakes.has_room_to_keep(payer, 1) || self.brokers.has_room_to_store(payer, reserve(self.held(broker)))
     }
 
     /// What `owner` must leave to the broker's other identities.
@@ -79,15 +82,14 @@ impl StoredShares {
         if is_largest { reserve(self.held(broker)) } else { 0 }
     }
 
-    /// The budget is exhausted as soon as one identity is refused.
+    /// The budget is exhausted as soon as one identity, or a handshake, is refused.
     pub fn fill(&self) -> Fill {
-        let of_sessions = self.brokers.fill("session", |_, payer, more| match payer {
-            Payer::Broker(broker) => self.check(broker, self.identities.largest(broker), more) != Err(Lacking::Memory),
+        self.brokers.fill("session", |_, payer, more| match payer {
+            Payer::Broker(broker) => {
+                self.check(broker, self.identities.largest(broker), more) != Err(Lacking::Memory)
+                    && self.has_room_for_handshake(broker, false)
+            }
             Payer::Account(_) | Payer::Cluster => true,
-        });
-        match self.handshakes.fill("session", Shares::has_room_to_keep) {
-            Fill { is_exhausted: true, largest, .. } => Fill { is_exhausted: true, largest, ..of_sessions },
-            _ => of_sessions,
-        }
+        })
     }
 }

@@ -35,7 +35,7 @@ const DOUBTFUL: Ending =
 pub(super) fn can_refuse(client: &Client, why: Ending) -> bool {
     // A link sends such a message again, and its later ones must not overtake it.
     let is_repeated = client.session().is_link() && !why.reason.refuses_for_good();
-    client.session().version == Version::V5 && why != STUCK && !is_repeated
+    client.session().version == Version::V5 && ![STUCK, append::NO_REPETITION].contains(&why) && !is_repeated
 }
 
 /// The refusal for a client's acknowledgement. A link waits and tries again after 0x97, but a full store of retained

@@ -21,9 +21,11 @@ const MEMBER_BYTES: usize = 1 << 10;
 /// The entry and the timer of a will.
 const WILL_BYTES: usize = 256;
 /// An open QoS 2 handshake, in each shard that has queued its message.
-const HANDSHAKE_BYTES: usize = 80;
-/// Handshakes count in steps of so many. The usual few then cause no bookkeeping.
-const HANDSHAKE_STEP: usize = 64;
+const HANDSHAKE_BYTES: usize = 8;
+/// The entry of a publisher with such handshakes.
+const PUBLISHER_BYTES: usize = 96;
+/// Handshakes count in steps of so many bytes. The usual few then cause no bookkeeping.
+const HANDSHAKE_STEP: usize = 4 << 10;
 /// A will up to this size that is not delayed is covered by the limit of connections.
 pub const SMALL_WILL_BYTES: usize = 1 << 10;
 
@@ -63,9 +65,10 @@ pub fn of_connected_will(bytes: usize) -> usize {
     if bytes > SMALL_WILL_BYTES { of_will(bytes) } else { 0 }
 }
 
-/// So many open QoS 2 handshakes of one broker.
-pub(crate) fn of_handshakes(count: usize) -> usize {
-    HANDSHAKE_BYTES * (count - count % HANDSHAKE_STEP)
+/// So many open QoS 2 handshakes of one broker, which belong to so many publishers.
+pub(crate) fn of_handshakes(count: usize, publishers: usize) -> usize {
+    let bytes = HANDSHAKE_BYTES * count + PUBLISHER_BYTES * publishers;
+    bytes - bytes % HANDSHAKE_STEP
 }
 
 /// What one replica holds for a broker.

@@ -10,6 +10,7 @@ pub(crate) mod filters;
 pub(crate) mod identities;
 pub(crate) mod invariants;
 pub(crate) mod once;
+mod open_handshakes;
 pub(crate) mod partitions;
 pub(crate) mod queue;
 pub(crate) mod queue_limits;

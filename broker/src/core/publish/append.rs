@@ -25,10 +25,11 @@ const SERVED_GROUPS: usize = 4096;
 
 const QUEUE_FULL: Ending = Ending::with(ReasonCode::QUOTA_EXCEEDED, "the queue of a subscriber is full");
 const BROKER_FULL: Ending = Ending::with(ReasonCode::QUOTA_EXCEEDED, "the broker's queues are full");
-const TOO_MANY_HANDSHAKES: Ending = Ending::with(
-    ReasonCode::QUOTA_EXCEEDED,
-    "QoS 2 messages without a PUBREL have used up the broker's share of this node's limits.session_mib",
-);
+const HANDSHAKES_FULL: &str =
+    "open QoS 2 handshakes and sessions have used up the broker's share of this node's limits.session_mib";
+const NO_HANDSHAKE: Ending = Ending::with(ReasonCode::QUOTA_EXCEEDED, HANDSHAKES_FULL);
+/// The same for a message that may be queued already. It ends the connection, because a PUBREC would deny the delivery.
+pub(super) const NO_REPETITION: Ending = Ending::with(ReasonCode::SERVER_BUSY, HANDSHAKES_FULL);
 
 /// The shards that get a message.
 #[derive(Debug)]
@@ -63,12 +64,14 @@ impl Core {
         self.tenants[tenant].matches(topic).full_queues.iter().any(|route| self.is_slow_queue(*route))
     }
 
-    /// Shards remember only the handshakes of publishers with sessions.
-    fn has_room_for_handshake(&self, origin: &Origin) -> bool {
-        let publisher = origin.session.and_then(|key| self.clients.client(key));
-        publisher
-            .filter(|client| client.session_name().is_some())
-            .is_none_or(|client| self.tenants.has_room_for_handshake(client.broker(), client.session().awaits_pubrel()))
+    /// Checks that the shards can remember a QoS 2 publish. They do that only for publishers with sessions.
+    fn check_handshake(&self, origin: &Origin) -> Result<(), Obstacle> {
+        let Some(client) = origin.session.and_then(|key| self.clients.client(key)) else { return Ok(()) };
+        let Some(may_repeat) = origin.packet_id.and_then(|id| client.session().may_repeat(id)) else { return Ok(()) };
+        if self.tenants.has_room_for_handshake(client.broker(), may_repeat) {
+            return Ok(());
+        }
+        Err(Obstacle::Refused(if may_repeat { NO_REPETITION } else { NO_HANDSHAKE }))
     }
 
     /// Checks that the shards of `plan` take a message now.
@@ -96,13 +99,15 @@ impl Core {
         if matches!(origin.source, Source::Will(_) | Source::Node) || message.is_birth() {
             return Ok(());
         }
+        if message.qos == QoS::ExactlyOnce {
+            self.check_handshake(origin)?;
+        }
         let refusals = self.feeds.refusals();
         let lacks_disk = refusals.any_disk() && plan.shards().iter().any(|route| self.lacks_disk(origin, *route));
         let reasons = [
             (plan.matches.full_queues.iter().any(|route| !self.is_slow_queue(*route)), QUEUE_FULL),
             (refusals.brokers.contains(&tenant.broker()), BROKER_FULL),
             (lacks_disk && !self.frees_disk(tenant.broker(), message), DISK_FULL),
-            (message.qos == QoS::ExactlyOnce && !self.has_room_for_handshake(origin), TOO_MANY_HANDSHAKES),
         ];
         reasons.into_iter().find(|(holds, _)| *holds).map_or(Ok(()), |(_, why)| Err(Obstacle::Refused(why)))
     }

@@ -329,38 +329,63 @@ fn a_client_keeps_the_room_for_its_delayed_will_when_new_sessions_take_the_rest(
     assert_eq!(w.sent(undelayed, Version::V5), [], "a refused client displaces nobody");
 }
 
-/// Publishes with QoS 2, and sends no PUBREL. Returns whether the message is accepted.
-fn opens_handshake(w: &mut World, conn: ConnKey, packet_id: u16) -> bool {
-    let publish =
-        Publish { topic: "t".into(), qos: QoS::ExactlyOnce, packet_id: Some(id(packet_id)), ..<_>::default() };
-    w.send(conn, &Packet::Publish(Box::new(publish)));
-    let [Packet::Pubrec(answer)] = &w.sent(conn, Version::V5)[..] else { panic!("no pubrec") };
-    answer.reason != ReasonCode::QUOTA_EXCEEDED
+/// Publishes with QoS 2, and sends no PUBREL. Returns the reason code of the PUBREC, or `None` if the connection ends.
+fn open_handshake(w: &mut World, conn: ConnKey, packet_id: u16, dup: bool) -> Option<ReasonCode> {
+    let (qos, packet_id) = (QoS::ExactlyOnce, Some(id(packet_id)));
+    w.send(conn, &Packet::Publish(Box::new(Publish { topic: "t".into(), qos, packet_id, dup, ..<_>::default() })));
+    match &w.sent(conn, Version::V5)[..] {
+        [Packet::Pubrec(answer)] => Some(answer.reason),
+        [] | [Packet::Disconnect(_)] => None,
+        other => panic!("{other:?}"),
+    }
 }
 
 #[test]
-fn open_qos_2_handshakes_get_a_sixteenth_of_the_memory_for_sessions() {
+fn open_qos_2_handshakes_count_and_a_repeated_one_is_never_denied() {
     let mut w = World::new();
     let away = sessions::subscriber(&mut w, "t");
     w.run(Input::Closed { conn: away });
     let mut replica = Replica::of(&mut w);
-    let publishers = Vec::from_iter((0..8).map(|n| {
-        let connect = Connect { client_id: format!("p{n}"), ..sessions::durable(false) };
-        replica.admit(&mut w, connect).expect("has room")
-    }));
-    let mut opens = |w: &mut World, publisher: usize, packet_id| {
-        replica.book(w);
-        opens_handshake(w, publishers[publisher], packet_id)
-    };
-    let opened = (0..6).flat_map(|publisher| (1..=100).map(move |packet_id| (publisher, packet_id)));
-    assert_eq!(opened.take_while(|(publisher, packet_id)| opens(&mut w, *publisher, *packet_id)).count(), 512);
-    assert_eq!([1, 2].map(|packet_id| opens(&mut w, 7, packet_id)), [true, false], "others go on, one at a time");
-    assert!(w.core.holding(publishers[0]).is_some_and(|held| held.bytes > 100 * 100));
+    let connect = || Connect { client_id: "p".into(), ..sessions::durable(false) };
+    let conn = replica.admit(&mut w, connect()).expect("has room");
+    (1..=250)
+        .for_each(|packet_id| assert_eq!(open_handshake(&mut w, conn, packet_id, false), Some(ReasonCode::SUCCESS)));
+    assert!(w.core.holding(conn).is_some_and(|held| held.bytes > 250 * 100));
 
-    for packet_id in 1..=100 {
-        w.send(publishers[0], &Packet::Pubrel(Ack::new(id(packet_id), ReasonCode::SUCCESS)));
-    }
-    assert!(opens(&mut w, 7, 2));
+    let (budgets, mut booked) = (replica.0.clone(), Stored::default());
+    let mut fill_with = |bytes, handshakes| {
+        let now = Stored { bytes, handshakes, largest: None };
+        budgets.book_stored(B, std::mem::replace(&mut booked, now), now);
+    };
+    fill_with(700_000, 30_000);
+    assert_eq!(open_handshake(&mut w, conn, 251, false), Some(ReasonCode::SUCCESS), "sessions leave an allowance");
+    fill_with(600_000, 590_000);
+    assert_eq!(open_handshake(&mut w, conn, 252, false), Some(ReasonCode::SUCCESS), "what sessions do not use");
+    fill_with(630_000, 620_000);
+    assert_eq!(open_handshake(&mut w, conn, 253, false), Some(ReasonCode::QUOTA_EXCEEDED));
+
+    w.run(Input::Closed { conn });
+    let conn = replica.admit(&mut w, connect()).expect("resumes");
+    assert_eq!(open_handshake(&mut w, conn, 254, true), Some(ReasonCode::SUCCESS), "it may be queued already");
+    fill_with(680_000, 670_000);
+    assert_eq!(open_handshake(&mut w, conn, 255, true), None);
+}
+
+#[test]
+fn handshakes_count_in_the_shard_until_their_release() {
+    let mut w = World::new();
+    let away = sessions::subscriber(&mut w, "t");
+    w.run(Input::Closed { conn: away });
+    let publishers = ["a", "b", "c"].map(|client| {
+        let connect = Connect { client_id: client.into(), ..sessions::durable(false) };
+        try_to_connect(&mut w, World::admitted(client), connect).0
+    });
+    let all = || publishers.into_iter().flat_map(|conn| (1..=200).map(move |packet_id| (conn, packet_id)));
+    let counted = |w: &World| Stored::from(&w.shard.state().tally(B)).handshakes;
+    all().for_each(|(conn, packet_id)| _ = open_handshake(&mut w, conn, packet_id, false));
+    assert_eq!(counted(&w), 4096);
+    all().for_each(|(conn, packet_id)| _ = w.send(conn, &Packet::Pubrel(Ack::new(id(packet_id), ReasonCode::SUCCESS))));
+    assert_eq!(counted(&w), 0);
 }
 
 #[test]

@@ -71,6 +71,11 @@ impl Session {
         self.feed_mut().map(|feed| &mut feed.handshakes)
     }
 
+    /// See [`Handshakes::may_repeat`]. `None` unless its queue is in its shard.
+    pub fn may_repeat(&self, id: PacketId) -> Option<bool> {
+        self.feed().map(|feed| feed.handshakes.may_repeat(id))
+    }
+
     /// Goes on with what an earlier connection has left.
     pub(super) fn resume_publishes(&mut self, publishes: &OpenPublishes) {
         let ids = publishes.delivered.within(0..1 << 16).flatten();

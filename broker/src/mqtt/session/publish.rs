@@ -32,12 +32,7 @@ impl Session {
         self.aliases.bytes()
     }
 
-    /// Whether any QoS 2 publish of the client waits for its PUBREL.
-    pub fn awaits_pubrel(&self) -> bool {
-        !self.received.is_empty()
-    }
-
-    /// The memory for those publishes. Their number can exceed the Receive Maximum, up to all packet identifiers.
+    /// The memory for the QoS 2 publishes that wait for their PUBREL. Their number can exceed the Receive Maximum, up to all packet identifiers.
     pub fn handshake_bytes(&self) -> usize {
         self.received.len() * if self.feed().is_some() { STORED_HANDSHAKE_BYTES } else { HANDSHAKE_BYTES }
     }

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Queues;
 use super::append::{Handshake, Once};
+use super::open_handshakes::OpenHandshakes;
 use crate::{ShardState, footprint};
 
 /// Open handshakes of one broker. Further messages are queued without being remembered.
@@ -26,7 +27,7 @@ pub(crate) struct Seen(BTreeMap<BrokerId, OfBroker>);
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct OfBroker {
     /// Until their release, or the end of the publisher's session.
-    handshakes: BTreeSet<Handshake>,
+    handshakes: OpenHandshakes,
     /// The last wills of each shard, the oldest first.
     wills: BTreeMap<GroupId, VecDeque<Epoch>>,
     /// The last client event of each shard. Its events arrive in order, whoever publishes them.
@@ -62,9 +63,11 @@ impl Seen {
 impl ShardState {
     /// Brings the broker's [`Tally::handshake_memory`](crate::Tally::handshake_memory) up to date.
     pub(crate) fn count_handshakes(&mut self, broker: BrokerId) {
-        let own = self.queues.seen.0.get(&broker).map_or(0, |seen| seen.handshakes.len());
+        let own = self.queues.seen.0.get(&broker).map(|seen| &seen.handshakes);
+        let (count, publishers) = own.map_or((0, 0), |own| (own.len(), own.publishers().len()));
+        // Each of these takes about as much as a publisher.
         let moved = self.queues.brokers.get(&broker).map_or(0, |extras| extras.moved_handshakes.len());
-        let memory = footprint::of_handshakes(own + moved);
+        let memory = footprint::of_handshakes(count, publishers + moved);
         if self.tally(broker).handshake_memory != memory {
             self.recount(broker, |tally| tally.handshake_memory = memory);
         }
@@ -96,13 +99,13 @@ impl Queues {
     /// The sessions that have open handshakes. One may come several times.
     pub(crate) fn publishers(&self) -> impl Iterator<Item = SessionName> {
         let moved = self.brokers.values().flat_map(|extras| extras.moved_handshakes.keys());
-        self.seen.0.values().flat_map(|seen| &seen.handshakes).chain(moved).map(|handshake| handshake.session)
+        self.seen.0.values().flat_map(|seen| seen.handshakes.publishers()).chain(moved.map(|it| it.session))
     }
 
     /// These sessions have ended, so they release nothing any more.
     pub(crate) fn end_publishers(&mut self, ended: &BTreeSet<SessionName>) {
         for seen in self.seen.0.values_mut() {
-            seen.handshakes.retain(|handshake| !ended.contains(&handshake.session));
+            ended.iter().for_each(|session| seen.handshakes.remove_publisher(session));
         }
         for extras in self.brokers.values_mut() {
             extras.moved_handshakes.retain(|handshake, _| !ended.contains(&handshake.session));
@@ -123,7 +126,7 @@ impl Queues {
         }
         if let Some(seen) = self.seen.0.get(&broker) {
             let all = QueueIds::from_iter([QueueId(0)..QueueId(u64::MAX)]);
-            found.extend(seen.handshakes.range(rest).take(most).map(|it| (*it, all.clone())));
+            found.extend(seen.handshakes.after(after).take(most).map(|it| (it, all.clone())));
         }
         found.into_iter().take(most).collect()
     }
@@ -132,7 +135,8 @@ impl Queues {
     pub(crate) fn exempt_from_handshakes(&mut self, broker: BrokerId, arrived: &QueueIds, last: Epoch) {
         let Some(seen) = self.seen.0.get_mut(&broker) else { return };
         let others = QueueIds::from_iter([QueueId(0)..QueueId(last.0 + 1)]).without(arrived);
-        let own = std::mem::take(&mut seen.handshakes).into_iter().map(|handshake| (handshake, others.clone()));
-        self.brokers.entry(broker).or_default().moved_handshakes.extend(own);
+        let own = std::mem::take(&mut seen.handshakes);
+        let moved = own.after(None).map(|handshake| (handshake, others.clone()));
+        self.brokers.entry(broker).or_default().moved_handshakes.extend(moved);
     }
 }
