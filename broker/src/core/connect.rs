@@ -296,10 +296,7 @@ impl Core {
 
     /// `None` if the shards have room for this will. Only the client's shard knows whether it has room reserved.
     fn lacking_for_will(&self, admitted: &Admitted, will: &ClaimWill, session_expiry: u32) -> Option<Lacking> {
-        let more = match will.delay > 0 && session_expiry > 0 {
-            true => footprint::of_delayed_will(will.message.len()),
-            false => footprint::of_connected_will(will.message.len()),
-        };
+        let more = will.footprint(session_expiry);
         let checked = self.tenants.check_storing(admitted.broker, admitted.ownership.owner, more);
         checked.err().filter(|_| self.feeds.bounds_wills())
     }

@@ -240,7 +240,13 @@ struct ClaimTerms {
     may_add_will: bool,
     connection: Option<Bytes>,
     ownership: Ownership,
-    limits: Option<ShardLimits>,
+}
+
+impl ClaimTerms {
+    /// Those of a [`Proposal::Claim`].
+    fn plain(heard: Epoch, will: Option<Will>) -> Self {
+        Self { heard, will, may_add_will: true, connection: None, ownership: Ownership::default() }
+    }
 }
 
 impl ShardState {
@@ -271,40 +277,17 @@ impl ShardState {
             Proposal::Nothing => Outcome::Done,
             Proposal::Claim { key, nonce, clean_start, session_expiry, heard, will } => {
                 let claim = Claim { by: by(nonce), clean_start, session_expiry, owner: None };
-                self.proposed_claim(
-                    &key,
-                    claim,
-                    ClaimTerms {
-                        heard,
-                        will,
-                        may_add_will: true,
-                        connection: None,
-                        ownership: Ownership::default(),
-                        limits,
-                    },
-                    out,
-                )
+                self.proposed_claim(&key, claim, ClaimTerms::plain(heard, will), limits, out)
             }
             Proposal::WatchedClaim { key, nonce, clean_start, session_expiry, heard, will, connection } => {
                 let claim = Claim { by: by(nonce), clean_start, session_expiry, owner: None };
-                let terms = ClaimTerms {
-                    heard,
-                    will,
-                    may_add_will: true,
-                    connection: Some(connection),
-                    ownership: Ownership::default(),
-                    limits,
-                };
-                self.proposed_claim(&key, claim, terms, out)
+                let terms = ClaimTerms { connection: Some(connection), ..ClaimTerms::plain(heard, will) };
+                self.proposed_claim(&key, claim, terms, limits, out)
             }
             Proposal::OwnedClaim { key, nonce, clean_start, session_expiry, heard, will, connection, ownership } => {
                 let claim = Claim { by: by(nonce), clean_start, session_expiry, owner: ownership.owner };
-                self.proposed_claim(
-                    &key,
-                    claim,
-                    ClaimTerms { heard, will, may_add_will: true, connection, ownership, limits },
-                    out,
-                )
+                let terms = ClaimTerms { connection, ownership, ..ClaimTerms::plain(heard, will) };
+                self.proposed_claim(&key, claim, terms, limits, out)
             }
             Proposal::ClaimReplacingWill {
                 key,
@@ -317,12 +300,8 @@ impl ShardState {
                 ownership,
             } => {
                 let claim = Claim { by: by(nonce), clean_start, session_expiry, owner: ownership.owner };
-                self.proposed_claim(
-                    &key,
-                    claim,
-                    ClaimTerms { heard, will: Some(will), may_add_will: false, connection, ownership, limits },
-                    out,
-                )
+                let terms = ClaimTerms { heard, will: Some(will), may_add_will: false, connection, ownership };
+                self.proposed_claim(&key, claim, terms, limits, out)
             }
             Proposal::Release { key, nonce, epoch, leave } => {
                 self.release(&key, by(nonce), Some(epoch), Some(leave), out)
@@ -380,8 +359,15 @@ impl ShardState {
         })
     }
 
-    fn proposed_claim(&mut self, key: &ClaimKey, claim: Claim, terms: ClaimTerms, out: &mut Vec<Effect>) -> Outcome {
-        let ClaimTerms { heard, will, may_add_will, connection, ownership, limits } = terms;
+    fn proposed_claim(
+        &mut self,
+        key: &ClaimKey,
+        claim: Claim,
+        terms: ClaimTerms,
+        limits: Option<ShardLimits>,
+        out: &mut Vec<Effect>,
+    ) -> Outcome {
+        let ClaimTerms { heard, will, may_add_will, connection, ownership } = terms;
         let claim = match self.check_owner(key, claim, ownership.is_chosen) {
             _ if ownership.is_shared => claim,
             Ok(claim) => claim,

@@ -46,6 +46,8 @@ pub use self::traffic::{
     Counters, Flow, HookActivity, RetainedWanted, SAMPLED_ROWS, SAMPLERS_OF_BROKER, Sample, SampleWanted, SeenRetained,
     SeenTraffic, Totals, TrafficAsked,
 };
+use crate::claims::wills::outlasts_connection;
+use crate::footprint;
 
 /// A worker's mailbox. Posting never blocks and never fails: the senders' credit bounds the mailbox (R10).
 pub trait WorkerPort: Send + Sync + 'static {
@@ -288,6 +290,16 @@ pub struct ClaimWill {
     pub message: Bytes,
     /// Will Delay Interval, seconds.
     pub delay: u32,
+}
+
+impl ClaimWill {
+    /// Its [`footprint`] in each replica, if its connection's session has this expiry.
+    pub fn footprint(&self, session_expiry: u32) -> usize {
+        match outlasts_connection(self.delay, session_expiry) {
+            true => footprint::of_delayed_will(self.message.len()),
+            false => footprint::of_connected_will(self.message.len()),
+        }
+    }
 }
 
 /// The worker of 0.1.0 that had a disconnected session's queue. Logs and snapshots name it until the queue is imported.

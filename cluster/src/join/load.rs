@@ -20,7 +20,7 @@ pub struct Load {
     pub shortages: Vec<Shortage>,
     /// Set while its disk has too little free space.
     pub disk_shortage: Option<DiskShortage>,
-    /// The brokers with an ingest that takes no data.
+    /// The brokers with an ingest that refuses data.
     pub full_ingests: Vec<BrokerId>,
 }
 

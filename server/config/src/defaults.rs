@@ -318,11 +318,11 @@ pub const FIELDS: &[Field] = &[
         key: "limits.session_mib",
         kind: Kind::Integer { min: 16, max: 1 << 24, unit: "MiB" },
         default: "1048576",
-        doc: "Memory for the persistent sessions in this node's shards, connected or not, with their filters, and \
-              for delayed or large wills. A broker that is alone may use 7/8 of it. Above its share, its new sessions \
-              and their new subscriptions are refused. A replica keeps what any node has accepted, so give all nodes \
-              the same value. The default is at most 7/32 of `limits.memory_mib`, and at most twice \
-              `limits.client_mib` if that is set.",
+        doc: "Memory for the persistent sessions in this node's shards, connected or not, with their filters and \
+              open QoS 2 handshakes, and for delayed or large wills. A broker that is alone may use 7/8 of it. Above \
+              its share, its new sessions and their new subscriptions are refused. A replica keeps what any node has \
+              accepted, so give all nodes the same value. The default is at most 7/32 of `limits.memory_mib`, and at \
+              most twice `limits.client_mib` if that is set.",
     },
     Field {
         key: "limits.unauthenticated_mib",

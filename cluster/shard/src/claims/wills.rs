@@ -26,8 +26,13 @@ pub struct Will {
 impl Will {
     /// Whether it outlasts its connection, whose session has this expiry.
     pub(crate) fn is_delayed(&self, session_expiry: u32) -> bool {
-        self.delay > 0 && session_expiry > 0
+        outlasts_connection(self.delay, session_expiry)
     }
+}
+
+/// Whether a will with this delay waits after the end of a connection, whose session has this expiry.
+pub(crate) fn outlasts_connection(delay: u32, session_expiry: u32) -> bool {
+    delay > 0 && session_expiry > 0
 }
 
 /// A will that waits for its delay.

@@ -58,7 +58,7 @@ impl Seen<'_> {
     fn full_ingest(&self, broker: BrokerId, nodes: &[NodeId]) -> String {
         let (broker, nodes) = (self.broker(broker), self.nodes(nodes));
         format!(
-            "an ingest of {broker} takes no data on {nodes}, because its log is full or fails; see `rookery ingest status`"
+            "an ingest of {broker} refuses data on {nodes}, because its log is full or cannot be written; see `rookery ingest status`"
         )
     }
 

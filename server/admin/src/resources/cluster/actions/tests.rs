@@ -169,7 +169,7 @@ fn an_overload_is_named_with_its_broker_and_its_bottleneck() {
     assert_eq!(
         warnings([Load { full_ingests: vec![broker], ..<_>::default() }, Load::default(), Load::default()]),
         [format!(
-            "an ingest of broker {broker} takes no data on node a, because its log is full or fails; see `rookery ingest status`"
+            "an ingest of broker {broker} refuses data on node a, because its log is full or cannot be written; see `rookery ingest status`"
         )]
     );
 }
