@@ -232,8 +232,8 @@ impl Core {
         }
         let why = refusal_for(client, why);
         let Some(packet_id) = publish.packet_id.filter(|_| can_refuse(client, why)) else { return Err(why.into()) };
-        let ack = client.session().acks.next_number();
-        client.session_mut().acks.push(packet_id, publish.qos, why.reason, 0, now);
+        let (ack, answer) = (client.session().acks.next_number(), client.session().answer_for(packet_id, why.reason));
+        client.session_mut().acks.push(packet_id, publish.qos, answer, 0, now);
         self.release_if_refused(key, ack);
         *self.stats.publishes_refused.entry(why.reason.value()).or_default() += 1;
         self.clients.send_due_acks(key);

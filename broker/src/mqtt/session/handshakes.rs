@@ -3,14 +3,14 @@
 //! Shards and workers remember the packet identifiers of these messages, so they can skip one that the client sends again.
 //! PUBCOMP waits until they have released the identifier. Otherwise they would skip the next message that has it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rookery_base::ids::GroupId;
 use rookery_shard::worker_api::{Holder, OpenPublishes};
 use rookery_storage::messages::Positions;
 
 use super::{PendingAcks, Session};
-use crate::mqtt::codec::PacketId;
+use crate::mqtt::codec::{PacketId, ReasonCode};
 
 /// Most ranges of identifiers that a report names, so that it fits into a command.
 const REPORTED_RANGES: usize = 1000;
@@ -28,6 +28,8 @@ pub enum Remembering {
 #[derive(Debug, Default)]
 pub struct Handshakes {
     open: BTreeMap<PacketId, Remembering>,
+    /// Those of `open` whose PUBLISH had DUP, and may have been delivered for an earlier connection.
+    repeated: BTreeSet<PacketId>,
     /// Whether earlier connections may have left handshakes that this one does not know.
     has_unknown: bool,
     /// Whether the client has sent PUBREL for a publish of this connection. By then it has repeated all old publishes.
@@ -43,6 +45,9 @@ impl Handshakes {
     pub(super) fn begin(&mut self, id: PacketId, dup: bool) {
         let may_repeat = self.has_unknown && (dup || !self.has_caught_up);
         self.open.insert(id, if may_repeat { Remembering::Any } else { Remembering::These(Vec::new()) });
+        if may_repeat && dup {
+            self.repeated.insert(id);
+        }
     }
 
     /// Whether an earlier connection may have published the message that has `id`.
@@ -59,6 +64,7 @@ impl Handshakes {
 
     /// The handshake is over. `is_released`: by a PUBREL.
     pub fn end(&mut self, id: PacketId, is_released: bool) -> Remembering {
+        self.repeated.remove(&id);
         let known = self.open.remove(&id);
         self.has_caught_up |= is_released && known.is_some();
         known.unwrap_or(if self.has_unknown { Remembering::Any } else { Remembering::These(Vec::new()) })
@@ -74,6 +80,13 @@ impl Session {
     /// See [`Handshakes::may_repeat`]. `None` unless its queue is in its shard.
     pub fn may_repeat(&self, id: PacketId) -> Option<bool> {
         self.feed().map(|feed| feed.handshakes.may_repeat(id))
+    }
+
+    /// The code that tells the client of `reason` for its publish `id`. After 0x97 (Quota exceeded), an application sends a
+    /// message again as a new one. So a repetition of one that may have been delivered gets the code for an unknown outcome.
+    pub fn answer_for(&self, id: PacketId, reason: ReasonCode) -> ReasonCode {
+        let is_repeated = || self.feed().is_some_and(|feed| feed.handshakes.repeated.contains(&id));
+        if reason == ReasonCode::QUOTA_EXCEEDED && is_repeated() { ReasonCode::UNSPECIFIED_ERROR } else { reason }
     }
 
     /// Goes on with what an earlier connection has left.

@@ -111,6 +111,7 @@ impl Session {
 
     /// The broker's hook has answered for publish `number`, which now waits for `waiting` destinations.
     pub fn settle(&mut self, number: u64, reason: ReasonCode, waiting: u16, now: Moment) {
+        let reason = self.acks.packet_id(number).map_or(reason, |id| self.answer_for(id, reason));
         if let Some(refused) = self.acks.settle(number, reason, waiting, now) {
             self.received.remove(&refused);
         }

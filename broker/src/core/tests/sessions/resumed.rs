@@ -195,6 +195,26 @@ fn p6_a_publish_that_is_repeated_after_its_node_has_died_is_queued_once() {
     assert_eq!(resume(&mut w).1, ["a", "b"]);
 }
 
+/// After 0x97 (Quota exceeded), the application would send the message again, as a new one.
+#[test]
+fn p6_a_repeated_publish_that_may_be_queued_is_not_refused_as_undelivered() {
+    let mut w = World::new();
+    w.shard.limits.most.messages = 1;
+    w.shard.limits.when_full = WhenFull::Refuse;
+    away(&mut w, "t");
+    let connect = Connect { client_id: "q".into(), ..durable(false) };
+    let publish = |payload, dup| Packet::Publish(Box::new(Publish { dup, ..message(ExactlyOnce, payload) }));
+    let (conn, _) = w.connecting_as(World::admitted("q"), connect.clone());
+    w.send(conn, &publish("a", false));
+    w.fail_over();
+    let (conn, _) = resume_as(&mut w, World::admitted("q"), connect);
+    w.send(conn, &publish("a", true));
+    assert_eq!(got(&mut w, conn), ["refused 0x80"]);
+    w.send(conn, &publish("b", false));
+    assert_eq!(got(&mut w, conn), ["refused 0x97"]);
+    assert_eq!(resume(&mut w).1, ["a"]);
+}
+
 /// MQTT 3.1.1 has no Receive Maximum: if a client publishes too much, the core stops reading.
 #[test]
 fn what_an_earlier_connection_is_owed_neither_blocks_nor_ends_the_next_one() {
