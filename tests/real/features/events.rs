@@ -45,9 +45,17 @@ impl Heard {
     }
 }
 
+/// Skips repeated messages by their IDs. After a crash, a push subscription repeats those whose delivery was not yet recorded.
 async fn pushed(State(heard): State<Heard>, Json(messages): Json<Vec<Value>>) {
-    let event = |message: &Value| serde_json::from_str(message["payload"].as_str().expect("a text")).expect("JSON");
-    heard.0.lock().extend(messages.iter().map(event).collect::<Vec<Value>>());
+    let mut heard = heard.0.lock();
+    for message in messages {
+        let id = message["id"].as_str().expect("has an ID");
+        if heard.iter().all(|event| event["message_id"] != id) {
+            let mut event: Value = serde_json::from_str(message["payload"].as_str().expect("a text")).expect("JSON");
+            event["message_id"] = id.into();
+            heard.push(event);
+        }
+    }
 }
 
 /// Runs a command at node 1. `B` stands for the name of the broker.
