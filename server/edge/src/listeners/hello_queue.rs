@@ -19,6 +19,8 @@ pub(super) struct HelloQueue<T> {
     last_served: Tenant,
     last_number: u64,
     last_visited: Place,
+    /// The rotation leaves its current tenant after the item with this number, however many have arrived since.
+    visits_until: u64,
     bytes: usize,
     most_bytes: usize,
 }
@@ -33,7 +35,15 @@ struct Share<T> {
 impl<T> HelloQueue<T> {
     pub fn new(most_bytes: usize) -> Self {
         let last_visited = Place::default();
-        Self { shares: BTreeMap::new(), last_served: None, last_number: 0, last_visited, bytes: 0, most_bytes }
+        Self {
+            shares: BTreeMap::new(),
+            last_served: None,
+            last_number: 0,
+            last_visited,
+            visits_until: 0,
+            bytes: 0,
+            most_bytes,
+        }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -79,10 +89,11 @@ impl<T> HelloQueue<T> {
     pub fn visit_next(&mut self) -> Option<(Place, &mut T)> {
         let Place(tenant, number) = self.last_visited;
         let own = self.shares.get(&tenant).and_then(|share| share.items.range(number + 1..).next());
-        let place = match own {
+        let place = match own.filter(|(number, _)| **number <= self.visits_until) {
             Some((number, _)) => Place(tenant, *number),
             None => {
                 let (tenant, share) = self.shares.range((Excluded(tenant), Unbounded)).chain(&self.shares).next()?;
+                self.visits_until = self.last_number;
                 Place(*tenant, *share.items.keys().next()?)
             }
         };
@@ -158,7 +169,20 @@ mod tests {
             let (place, &mut item) = queue.visit_next().unwrap();
             if item % 10 == 0 { queue.remove(place).unwrap() } else { item }
         });
-        assert_eq!(Vec::from_iter(visits), [20, 1, 2, 3, 10, 1, 2, 3, 1]);
+        assert_eq!(Vec::from_iter(visits), [1, 2, 3, 10, 20, 1, 2, 3, 1]);
+    }
+
+    #[test]
+    fn new_arrivals_do_not_keep_the_rotation_at_their_tenant() {
+        let mut queue = HelloQueue::new(100);
+        push(&mut queue, BUSY, [1]);
+        push(&mut queue, QUIET, [10]);
+        let visits = (2..5).map(|arrival| {
+            let item = *queue.visit_next().unwrap().1;
+            push(&mut queue, BUSY, [arrival]);
+            item
+        });
+        assert_eq!(Vec::from_iter(visits), [1, 10, 1]);
     }
 
     #[test]
