@@ -131,8 +131,8 @@ impl Budgets {
         self.stored.lock().disk
     }
 
-    /// Of so many `free` bytes on that disk, those that the stored sessions will not need.
-    pub fn free_beside_sessions(&self, free: u64) -> u64 {
+    /// Of so many `free` bytes on that disk, those that the shards will not need for what they already hold.
+    pub fn free_beside_shards(&self, free: u64) -> u64 {
         let stored = self.stored.lock();
         DiskRoom { free, ..stored.disk }.free_beside(stored.total())
     }
@@ -189,8 +189,8 @@ impl MemoryBudget for Budgets {
         self.stored.lock().check(broker, owner, more)
     }
 
-    fn has_room_for_handshake(&self, broker: BrokerId, may_repeat: bool) -> bool {
-        self.stored.lock().has_room_for_handshake(broker, may_repeat)
+    fn has_room_for_handshake(&self, broker: BrokerId, is_repeated: bool) -> bool {
+        self.stored.lock().has_room_for_handshake(broker, is_repeated)
     }
 
     fn stored_for(&self, broker: BrokerId) -> usize {

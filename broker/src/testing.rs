@@ -19,7 +19,7 @@ use rookery_shard::worker_api::{FeedEvent, InterestChange, Receipt, Sharding};
 
 use self::shard::Event;
 pub use self::shard::Shard;
-use crate::core::{Admitted, ConnKey, Core, Effect, Input, Settings, Transport, View};
+use crate::core::{Admitted, ConnKey, Core, Effect, Input, Settings, Targets, Transport, View};
 use crate::mqtt::codec::{Packet, ReasonCode, Sender, Version, decode, encode, split};
 use crate::mqtt::session::Ending;
 
@@ -68,9 +68,15 @@ pub struct TestView {
     pub revoked: BTreeSet<String>,
     /// The settings of [`BROKER`], for messages without a connection.
     pub settings: Arc<Settings>,
+    /// See [`View::targets`].
+    pub targets: Targets,
 }
 
 impl View for TestView {
+    fn targets(&self) -> Targets {
+        self.targets
+    }
+
     fn has_lease(&self, now: Moment) -> bool {
         now < self.serving_until
     }
@@ -165,6 +171,7 @@ impl Rig {
                 is_paused: false,
                 revoked: BTreeSet::new(),
                 settings: Arc::default(),
+                targets: Targets::default(),
             },
             shard: Shard::new(incarnation),
             sharding,

@@ -60,15 +60,17 @@ pub struct DiskRoom {
     pub free: u64,
     /// What the log of the shards takes.
     pub log: u64,
+    /// Queued messages that are only in the log. They are written to files before the log is purged.
+    pub unflushed: u64,
 }
 
 impl DiskRoom {
     /// A disk whose size is unknown refuses nothing.
-    pub const UNKNOWN: Self = Self { size: u64::MAX, free: u64::MAX, log: 0 };
+    pub const UNKNOWN: Self = Self { size: u64::MAX, free: u64::MAX, log: 0, unflushed: 0 };
 
-    /// The free space, without what the stored `sessions` may still take.
+    /// The free space, without what unflushed messages and the stored `sessions` may still take.
     pub fn free_beside(self, sessions: u64) -> u64 {
-        self.free.saturating_sub((DISK_PER_MEMORY * sessions).saturating_sub(self.log))
+        self.free.saturating_sub(self.unflushed + (DISK_PER_MEMORY * sessions).saturating_sub(self.log))
     }
 
     /// Whether there is room for `sessions`, of which the broker that adds some has `own`. The more it has, the more it
@@ -77,7 +79,7 @@ impl DiskRoom {
         let (allowance, reserve) = (LogAllowance::on_disk(self.size), disk_reserve(self.size));
         let for_log = (16 * own).min(allowance.total());
         let growth = (for_log + DISK_PER_MEMORY * sessions).saturating_sub(self.log);
-        self.free >= growth + reserve / 16 + (4 * own).min(reserve / 4)
+        self.free >= growth + self.unflushed + reserve / 16 + (4 * own).min(reserve / 4)
     }
 }
 
@@ -99,7 +101,7 @@ mod tests {
 
     #[test]
     fn the_broker_with_most_sessions_is_refused_before_the_reserve_is_reached() {
-        let room = DiskRoom { size: 100_000 * MIB, free: 1536 * MIB, log: 0 };
+        let room = DiskRoom { size: 100_000 * MIB, free: 1536 * MIB, log: 0, unflushed: 0 };
         let most = (0..).map(|mib| mib * MIB).take_while(|own| room.holds(*own, *own)).last().unwrap();
         assert_eq!(most, 192 * MIB);
         assert!(room.free_beside(most) > disk_reserve(room.size));
@@ -109,19 +111,25 @@ mod tests {
     #[test]
     fn a_disk_at_its_reserve_still_takes_sessions_however_long_its_log_is() {
         for (log, most) in [(0, 43), (400, 43), (832, 32)] {
-            let room = DiskRoom { size: 100_000 * MIB, free: (1024 - log) * MIB, log: log * MIB };
+            let room = DiskRoom { size: 100_000 * MIB, free: (1024 - log) * MIB, log: log * MIB, unflushed: 0 };
             assert_eq!([most, most + 1].map(|mib| room.holds(mib * MIB, mib * MIB)), [true, false], "{log}");
         }
     }
 
     #[test]
     fn a_small_broker_needs_only_a_part_of_the_reserve() {
-        let with_free = |mib| DiskRoom { size: 100_000 * MIB, free: mib * MIB, log: 0 }.holds(MIB, MIB);
+        let with_free = |mib| DiskRoom { size: 100_000 * MIB, free: mib * MIB, log: 0, unflushed: 0 }.holds(MIB, MIB);
         assert_eq!([85, 86].map(with_free), [false, true]);
     }
 
     #[test]
+    fn messages_that_are_only_in_the_log_need_their_space_once_more() {
+        let room = DiskRoom { size: 64 * MIB, free: 30 * MIB, log: 30 * MIB, unflushed: 29 * MIB };
+        assert_eq!((room.free_beside(0), room.holds(1, 1)), (MIB, false));
+    }
+
+    #[test]
     fn a_log_that_exceeds_its_allowance_leaves_no_room_for_sessions() {
-        assert!(!DiskRoom { size: 100_000 * MIB, free: 60 * MIB, log: 5000 * MIB }.holds(0, 0));
+        assert!(!DiskRoom { size: 100_000 * MIB, free: 60 * MIB, log: 5000 * MIB, unflushed: 0 }.holds(0, 0));
     }
 }

@@ -65,15 +65,14 @@ impl StoredShares {
         if fits { Ok(()) } else { Err(Lacking::Disk) }
     }
 
-    /// Whether a publisher may open another handshake. New ones leave room for new sessions, and for repeated publishes:
-    /// a client must repeat those before it can release them.
-    pub fn has_room_for_handshake(&self, broker: BrokerId, may_repeat: bool) -> bool {
-        let payer = Payer::Broker(broker);
-        if may_repeat {
-            return self.handshakes.has_room(payer, 1)
-                || self.brokers.has_room_to_store(payer, reserve(self.held(broker)) / 2);
+    /// Whether a publisher may open another handshake. Handshakes leave room for new sessions, even for those of the largest
+    /// identity. New ones also leave room for repeated publishes, which a client must send before it can release them.
+    pub fn has_room_for_handshake(&self, broker: BrokerId, is_repeated: bool) -> bool {
+        let (payer, reserve) = (Payer::Broker(broker), reserve(self.held(broker)));
+        if is_repeated {
+            return self.handshakes.has_room(payer, 1) || self.brokers.has_room_to_store(payer, reserve * 3 / 2);
         }
-        self.handshakes.has_room_to_keep(payer, 1) || self.brokers.has_room_to_store(payer, reserve(self.held(broker)))
+        self.handshakes.has_room_to_keep(payer, 1) || self.brokers.has_room_to_store(payer, reserve * 2)
     }
 
     /// What `owner` must leave to the broker's other identities.

@@ -48,8 +48,8 @@ impl MemoryBudget for WorkerBudget {
         self.budgets.check_storing(broker, owner, more)
     }
 
-    fn has_room_for_handshake(&self, broker: BrokerId, may_repeat: bool) -> bool {
-        self.budgets.has_room_for_handshake(broker, may_repeat)
+    fn has_room_for_handshake(&self, broker: BrokerId, is_repeated: bool) -> bool {
+        self.budgets.has_room_for_handshake(broker, is_repeated)
     }
 
     fn stored_for(&self, broker: BrokerId) -> usize {

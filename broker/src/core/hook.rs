@@ -158,7 +158,7 @@ impl Core {
             Author::Client { ack: None, .. } => {}
             Author::Client { conn, ack: Some(ack) } => {
                 let Some(client) = self.clients.active(conn) else { return };
-                let why = refusal_for(client, why);
+                let why = refusal_for(client, client.session().acks.packet_id(ack), why);
                 // After an acknowledgement without the reason, the client would not repeat the message.
                 if !can_refuse(client, why) && why != DROPPED {
                     client.session_mut().abandon(ack);

@@ -35,17 +35,21 @@ const DOUBTFUL: Ending =
 pub(super) fn can_refuse(client: &Client, why: Ending) -> bool {
     // A link sends such a message again, and its later ones must not overtake it.
     let is_repeated = client.session().is_link() && !why.reason.refuses_for_good();
-    client.session().version == Version::V5 && ![STUCK, append::NO_REPETITION].contains(&why) && !is_repeated
+    client.session().version == Version::V5 && why.reason != ReasonCode::SERVER_BUSY && !is_repeated
 }
 
-/// The refusal for a client's acknowledgement. A link waits and tries again after 0x97, but a full store of retained
-/// messages may stay full for ever.
-pub(super) fn refusal_for(client: &Client, why: Ending) -> Ending {
-    if client.session().is_link() && is_retained_full(why) {
-        Ending::with(ReasonCode::TOPIC_NAME_INVALID, why.what)
-    } else {
-        why
+/// The refusal for a client's publish `id`.
+pub(super) fn refusal_for(client: &Client, id: Option<PacketId>, why: Ending) -> Ending {
+    let session = client.session();
+    if is_retained_full(why) {
+        // A link waits and tries again after 0x97, but a full store of retained messages may stay full for ever.
+        return if session.is_link() { Ending::with(ReasonCode::TOPIC_NAME_INVALID, why.what) } else { why };
     }
+    // A PUBREC would deny a delivery that may have happened, and free the identifier by which shards know the message (P6).
+    if why.reason == ReasonCode::QUOTA_EXCEEDED && !session.is_link() && id.is_some_and(|id| session.is_repeated(id)) {
+        return Ending::with(ReasonCode::SERVER_BUSY, why.what);
+    }
+    why
 }
 
 fn forwarded(client: &Client) -> Forwarded {
@@ -230,10 +234,10 @@ impl Core {
             }
             return Ok(Taken::Yes);
         }
-        let why = refusal_for(client, why);
+        let why = refusal_for(client, publish.packet_id, why);
         let Some(packet_id) = publish.packet_id.filter(|_| can_refuse(client, why)) else { return Err(why.into()) };
-        let (ack, answer) = (client.session().acks.next_number(), client.session().answer_for(packet_id, why.reason));
-        client.session_mut().acks.push(packet_id, publish.qos, answer, 0, now);
+        let ack = client.session().acks.next_number();
+        client.session_mut().acks.push(packet_id, publish.qos, why.reason, 0, now);
         self.release_if_refused(key, ack);
         *self.stats.publishes_refused.entry(why.reason.value()).or_default() += 1;
         self.clients.send_due_acks(key);

@@ -86,7 +86,8 @@ impl Core {
 
     fn tick_gates(&mut self, now: Moment, view: &dyn View) {
         if self.gates.is_unused() {
-            return;
+            // A burst may begin before the next tick.
+            return self.gates.set_targets(view.targets());
         }
         if now >= self.lenient_until {
             self.parking.refuse_overdue(now);

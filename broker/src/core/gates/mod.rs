@@ -328,9 +328,14 @@ impl Gates {
         self.all.is_empty() && self.disconnects.is_empty()
     }
 
+    /// Sets the targets for the gates that open from now on.
+    pub fn set_targets(&mut self, targets: Targets) {
+        self.targets = targets;
+    }
+
     /// Time has passed. Returns who waits.
     pub fn tick(&mut self, now: Moment, targets: Targets, still_waits: impl Fn(GateId, Waiting) -> bool) -> Backlog {
-        self.targets = targets;
+        self.set_targets(targets);
         // Not every release is confirmed. The windows have long forgotten these.
         self.disconnects.retain(|_, (_, began)| now.since(*began) < PUBLISH_TIMEOUT);
         let mut backlog = Backlog::default();

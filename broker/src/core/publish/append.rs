@@ -25,11 +25,10 @@ const SERVED_GROUPS: usize = 4096;
 
 const QUEUE_FULL: Ending = Ending::with(ReasonCode::QUOTA_EXCEEDED, "the queue of a subscriber is full");
 const BROKER_FULL: Ending = Ending::with(ReasonCode::QUOTA_EXCEEDED, "the broker's queues are full");
-const HANDSHAKES_FULL: &str =
-    "open QoS 2 handshakes and sessions have used up the broker's share of this node's limits.session_mib";
-const NO_HANDSHAKE: Ending = Ending::with(ReasonCode::QUOTA_EXCEEDED, HANDSHAKES_FULL);
-/// The same for a message that may be queued already. It ends the connection, because a PUBREC would deny the delivery.
-pub(super) const NO_REPETITION: Ending = Ending::with(ReasonCode::SERVER_BUSY, HANDSHAKES_FULL);
+const HANDSHAKES_FULL: Ending = Ending::with(
+    ReasonCode::QUOTA_EXCEEDED,
+    "open QoS 2 handshakes and sessions have used up the broker's share of this node's limits.session_mib",
+);
 
 /// The shards that get a message.
 #[derive(Debug)]
@@ -67,11 +66,11 @@ impl Core {
     /// Checks that the shards can remember a QoS 2 publish. They do that only for publishers with sessions.
     fn check_handshake(&self, origin: &Origin) -> Result<(), Obstacle> {
         let Some(client) = origin.session.and_then(|key| self.clients.client(key)) else { return Ok(()) };
-        let Some(may_repeat) = origin.packet_id.and_then(|id| client.session().may_repeat(id)) else { return Ok(()) };
-        if self.tenants.has_room_for_handshake(client.broker(), may_repeat) {
+        let is_repeated = origin.packet_id.is_some_and(|id| client.session().is_repeated(id));
+        if client.session_name().is_none() || self.tenants.has_room_for_handshake(client.broker(), is_repeated) {
             return Ok(());
         }
-        Err(Obstacle::Refused(if may_repeat { NO_REPETITION } else { NO_HANDSHAKE }))
+        Err(Obstacle::Refused(HANDSHAKES_FULL))
     }
 
     /// Checks that the shards of `plan` take a message now.

@@ -64,8 +64,8 @@ pub trait MemoryBudget: Send + Sync + std::fmt::Debug {
     /// # Errors
     /// What they lack.
     fn check_storing(&self, broker: BrokerId, owner: Option<Owner>, more: usize) -> Result<(), Lacking>;
-    /// Whether they have room for another open QoS 2 handshake. `may_repeat`: an earlier connection may have published its message.
-    fn has_room_for_handshake(&self, broker: BrokerId, may_repeat: bool) -> bool;
+    /// Whether they have room for another open QoS 2 handshake. `is_repeated`: an earlier connection may have published its message.
+    fn has_room_for_handshake(&self, broker: BrokerId, is_repeated: bool) -> bool;
     /// What the node's replicas hold for the broker, bytes.
     fn stored_for(&self, broker: BrokerId) -> usize;
 }

@@ -378,8 +378,8 @@ impl Tenants {
     }
 
     /// See [`MemoryBudget::has_room_for_handshake`].
-    pub fn has_room_for_handshake(&self, broker: BrokerId, may_repeat: bool) -> bool {
-        self.budget.as_deref().is_none_or(|budget| budget.has_room_for_handshake(broker, may_repeat))
+    pub fn has_room_for_handshake(&self, broker: BrokerId, is_repeated: bool) -> bool {
+        self.budget.as_deref().is_none_or(|budget| budget.has_room_for_handshake(broker, is_repeated))
     }
 
     /// Something else that the broker keeps on this worker has changed from `before` to `now` bytes.

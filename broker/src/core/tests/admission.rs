@@ -116,6 +116,16 @@ fn connects_are_admitted_in_order_and_as_fast_as_they_are_served() {
 }
 
 #[test]
+fn the_first_burst_after_a_quiet_time_has_the_current_targets() {
+    let mut w = World::new();
+    w.view.targets.delay = Duration::from_secs(2);
+    w.wait(TICK);
+    let (_, first) = w.storm(B, 200);
+    w.now = w.now + Duration::from_secs(1);
+    assert_eq!(names(&w.serve_all(&first[..6])), numbered(16..28), "these answers count as quick");
+}
+
+#[test]
 fn slow_claims_leave_a_window_in_which_connects_share_their_commits() {
     let mut w = World::new();
     let (_, mut batch) = w.storm(B, 500);

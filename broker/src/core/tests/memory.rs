@@ -359,16 +359,21 @@ fn open_qos_2_handshakes_count_and_a_repeated_one_is_never_denied() {
     };
     fill_with(700_000, 30_000);
     assert_eq!(open_handshake(&mut w, conn, 251, false), Some(ReasonCode::SUCCESS), "sessions leave an allowance");
-    fill_with(600_000, 590_000);
+    fill_with(540_000, 530_000);
     assert_eq!(open_handshake(&mut w, conn, 252, false), Some(ReasonCode::SUCCESS), "what sessions do not use");
-    fill_with(630_000, 620_000);
+    fill_with(550_000, 540_000);
     assert_eq!(open_handshake(&mut w, conn, 253, false), Some(ReasonCode::QUOTA_EXCEEDED));
 
     w.run(Input::Closed { conn });
     let conn = replica.admit(&mut w, connect()).expect("resumes");
+    assert!(w.core.holding(conn).is_some_and(|held| held.bytes < 250 * 20), "it must have room to release them");
     assert_eq!(open_handshake(&mut w, conn, 254, true), Some(ReasonCode::SUCCESS), "it may be queued already");
-    fill_with(680_000, 670_000);
-    assert_eq!(open_handshake(&mut w, conn, 255, true), None);
+    assert_eq!(open_handshake(&mut w, conn, 255, false), Some(ReasonCode::QUOTA_EXCEEDED));
+    fill_with(580_000, 570_000);
+    assert_eq!(open_handshake(&mut w, conn, 256, true), None);
+    let largest = Owner::new(1);
+    replica.0.book_stored(B, Stored::default(), Stored { bytes: 1, handshakes: 0, largest });
+    assert_eq!(replica.0.check_storing(B, largest, 20_000), Ok(()), "new sessions still fit");
 }
 
 #[test]
@@ -392,7 +397,7 @@ fn handshakes_count_in_the_shard_until_their_release() {
 fn the_disk_must_hold_the_large_wills_of_connected_clients() {
     let (mut w, budgets) = world_that_keeps(100 << 20);
     // The broker must leave 1,152 KiB free, and each will needs 118 KiB.
-    budgets.set_disk_room(DiskRoom { size: 4 << 20, free: 2 << 20, log: 0 });
+    budgets.set_disk_room(DiskRoom { size: 4 << 20, free: 2 << 20, log: 0, unflushed: 0 });
     let mut footprint = Footprint::default();
     let refused = (0..100).position(|n| {
         footprint.update(&w.shard.state().view(), |broker, before, now| budgets.book_stored(broker, before, now));

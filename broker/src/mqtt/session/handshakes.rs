@@ -10,10 +10,14 @@ use rookery_shard::worker_api::{Holder, OpenPublishes};
 use rookery_storage::messages::Positions;
 
 use super::{PendingAcks, Session};
-use crate::mqtt::codec::{PacketId, ReasonCode};
+use crate::mqtt::codec::PacketId;
 
 /// Most ranges of identifiers that a report names, so that it fits into a command.
 const REPORTED_RANGES: usize = 1000;
+/// The memory for the identifier of a publish until its PUBREL, bytes.
+const RECEIVED_BYTES: usize = 12;
+/// The same for the list of the shards and nodes that remember it.
+const OPEN_BYTES: usize = 308;
 
 /// The shards, nodes and other workers that may remember a packet identifier.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,16 +81,15 @@ impl Session {
         self.feed_mut().map(|feed| &mut feed.handshakes)
     }
 
-    /// See [`Handshakes::may_repeat`]. `None` unless its queue is in its shard.
-    pub fn may_repeat(&self, id: PacketId) -> Option<bool> {
-        self.feed().map(|feed| feed.handshakes.may_repeat(id))
+    /// Whether the publish `id` has come with DUP, and may have been delivered for an earlier connection.
+    pub fn is_repeated(&self, id: PacketId) -> bool {
+        self.feed().is_some_and(|feed| feed.handshakes.repeated.contains(&id))
     }
 
-    /// The code that tells the client of `reason` for its publish `id`. After 0x97 (Quota exceeded), an application sends a
-    /// message again as a new one. So a repetition of one that may have been delivered gets the code for an unknown outcome.
-    pub fn answer_for(&self, id: PacketId, reason: ReasonCode) -> ReasonCode {
-        let is_repeated = || self.feed().is_some_and(|feed| feed.handshakes.repeated.contains(&id));
-        if reason == ReasonCode::QUOTA_EXCEEDED && is_repeated() { ReasonCode::UNSPECIFIED_ERROR } else { reason }
+    /// The memory for the QoS 2 publishes that wait for their PUBREL. They can exceed the Receive Maximum. Those of earlier
+    /// connections take little, so a client that resumes has room to release them.
+    pub fn handshake_bytes(&self) -> usize {
+        self.received.len() * RECEIVED_BYTES + self.feed().map_or(0, |feed| feed.handshakes.open.len() * OPEN_BYTES)
     }
 
     /// Goes on with what an earlier connection has left.

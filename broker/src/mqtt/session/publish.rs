@@ -7,11 +7,6 @@ use rookery_base::clock::Moment;
 use super::{Ending, Session};
 use crate::mqtt::codec::{PacketId, PublishRef, QoS, ReasonCode, Version};
 
-/// What a QoS 2 publish takes until its PUBREL, bytes.
-const HANDSHAKE_BYTES: usize = 12;
-/// The same with a persistent session, which also lists the shards and nodes that remember the publish.
-const STORED_HANDSHAKE_BYTES: usize = 320;
-
 /// What to do with a PUBLISH that the session accepted.
 #[derive(Debug)]
 pub enum Incoming {
@@ -30,11 +25,6 @@ impl Session {
     /// Bytes of the topic aliases that the client has set.
     pub fn alias_bytes(&self) -> usize {
         self.aliases.bytes()
-    }
-
-    /// The memory for the QoS 2 publishes that wait for their PUBREL. Their number can exceed the Receive Maximum, up to all packet identifiers.
-    pub fn handshake_bytes(&self) -> usize {
-        self.received.len() * if self.feed().is_some() { STORED_HANDSHAKE_BYTES } else { HANDSHAKE_BYTES }
     }
 
     /// Checks a PUBLISH against the receive window and resolves its topic alias. [`super::allow::publish`] must have
@@ -111,7 +101,6 @@ impl Session {
 
     /// The broker's hook has answered for publish `number`, which now waits for `waiting` destinations.
     pub fn settle(&mut self, number: u64, reason: ReasonCode, waiting: u16, now: Moment) {
-        let reason = self.acks.packet_id(number).map_or(reason, |id| self.answer_for(id, reason));
         if let Some(refused) = self.acks.settle(number, reason, waiting, now) {
             self.received.remove(&refused);
         }

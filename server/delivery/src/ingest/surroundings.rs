@@ -100,7 +100,7 @@ impl Node for Surroundings {
     fn spare_bytes(&self) -> u64 {
         // If the system does not say, a write finds out.
         let Ok((free, size)) = SystemDisk.space(&self.data) else { return u64::MAX };
-        self.budgets.free_beside_sessions(free).saturating_sub(disk_reserve(size))
+        self.budgets.free_beside_shards(free).saturating_sub(disk_reserve(size))
     }
 
     /// The messages of a push subscription leave a replicated queue, and must still survive the loss of a node.

@@ -192,6 +192,7 @@ impl Node {
             services: Arc::downgrade(services),
             budgets: services.budgets.clone(),
             stores: Arc::downgrade(&self.stores),
+            messages: Arc::downgrade(&self.messages),
             new_segments: self.stores.shards.new_segments(),
             data: self.config.node.data_dir.clone(),
         };

@@ -12,6 +12,7 @@ use rookery_base::topics::NamedQueue;
 use rookery_broker::budgets::Budgets;
 use rookery_cluster::claims::Claims;
 use rookery_cluster::feeds::{BrokerQueueLimits, DiskFill, FeedsHost};
+use rookery_cluster::message_stores::MessageStores;
 use rookery_delivery::push::dead_letter_queue;
 use rookery_metadata::{Metadata, QueueRoom};
 use rookery_shard::{ClaimKey, QueueLimits, QueueSize, SessionTerms};
@@ -30,6 +31,7 @@ pub(super) struct QueueHost {
     pub budgets: Arc<Budgets>,
     /// Weak, because the log is locked until it is dropped.
     pub stores: Weak<Stores>,
+    pub messages: Weak<MessageStores>,
     pub new_segments: watch::Receiver<()>,
     pub data: PathBuf,
 }
@@ -88,10 +90,12 @@ impl FeedsHost for QueueHost {
     }
 
     fn measure_disk(&self) -> DiskFill {
+        // Read first, so that a flush in between counts twice instead of not at all.
+        let unflushed = self.messages.upgrade().map_or(0, |messages| messages.memory() as u64);
         let space = self.stores.upgrade().and_then(|stores| stores.disk.space(&self.data).ok());
         let Some((free, size)) = space else { return DiskFill::Room };
-        self.budgets.set_disk_room(DiskRoom { size, free, log: self.log_bytes() });
-        DiskFill::of(self.budgets.free_beside_sessions(free), size)
+        self.budgets.set_disk_room(DiskRoom { size, free, log: self.log_bytes(), unflushed });
+        DiskFill::of(self.budgets.free_beside_shards(free), size)
     }
 
     fn log_bytes(&self) -> u64 {

@@ -11,6 +11,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use rookery_base::clock::SharedClock;
 use rookery_base::consensus::{BoxFuture, SharedConsensus};
+use rookery_base::disk::LogAllowance;
 use rookery_base::ids::{BrokerId, CellId, ClientId, Epoch, Incarnation, IngestId, LogIndex, NodeId, Nonce, WorkerId};
 use rookery_base::level::Level;
 use rookery_base::limits::SUBACK_BARRIER;
@@ -102,6 +103,7 @@ pub struct Parts {
     pub sys_demand: Arc<Notify>,
     pub(super) usage: Arc<UsageRecorder>,
     pub admission_delay: Duration,
+    pub allowance: LogAllowance,
     pub clock: SharedClock,
     pub consensus: SharedConsensus,
     pub shard_threads: Handle,

@@ -185,6 +185,7 @@ impl Node {
             sys_demand: Arc::default(),
             usage: Arc::new(UsageRecorder::open(usage_file, metadata.clone(), clock.clone(), rng.clone())),
             admission_delay: config.limits.admission_delay,
+            allowance: stores.allowance,
             clock: clock.clone(),
             consensus: consensus.clone(),
             shard_threads: shard_threads.handle(),

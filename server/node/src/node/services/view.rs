@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use rookery_base::clock::{Moment, UnixMillis};
-use rookery_base::disk::LogAllowance;
 use rookery_base::ids::{BrokerId, CellId, Epoch, NodeId};
 use rookery_broker::core::{Admitted, Settings, Targets, Transport, View};
 use rookery_broker::mqtt::session::Ending;
@@ -39,7 +38,7 @@ impl View for NodeServices {
         Targets {
             delay: self.admission_delay,
             round_trip: self.sessions.longest_round_trip(),
-            queued_bytes: LogAllowance::on_disk(self.budgets.disk_room().size).bytes_in_flight() as usize,
+            queued_bytes: self.allowance.bytes_in_flight() as usize,
         }
     }
 
