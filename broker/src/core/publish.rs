@@ -35,21 +35,20 @@ const DOUBTFUL: Ending =
 pub(super) fn can_refuse(client: &Client, why: Ending) -> bool {
     // A link sends such a message again, and its later ones must not overtake it.
     let is_repeated = client.session().is_link() && !why.reason.refuses_for_good();
-    client.session().version == Version::V5 && why.reason != ReasonCode::SERVER_BUSY && !is_repeated
+    client.session().version == Version::V5 && why != STUCK && !is_repeated
 }
 
 /// The refusal for a client's publish `id`.
 pub(super) fn refusal_for(client: &Client, id: Option<PacketId>, why: Ending) -> Ending {
     let session = client.session();
-    if is_retained_full(why) {
+    if session.is_link() && is_retained_full(why) {
         // A link waits and tries again after 0x97, but a full store of retained messages may stay full for ever.
-        return if session.is_link() { Ending::with(ReasonCode::TOPIC_NAME_INVALID, why.what) } else { why };
+        return Ending::with(ReasonCode::TOPIC_NAME_INVALID, why.what);
     }
-    // A PUBREC would deny a delivery that may have happened, and free the identifier by which shards know the message (P6).
-    if why.reason == ReasonCode::QUOTA_EXCEEDED && !session.is_link() && id.is_some_and(|id| session.is_repeated(id)) {
-        return Ending::with(ReasonCode::SERVER_BUSY, why.what);
-    }
-    why
+    // 0x97 would deny a delivery that may have happened. Ending the connection is no better: the client would repeat the
+    // message before anything else, and so could never empty its own queue.
+    let is_doubtful = why.reason == ReasonCode::QUOTA_EXCEEDED && id.is_some_and(|id| session.is_repeated(id));
+    if is_doubtful && can_refuse(client, why) { Ending::with(ReasonCode::UNSPECIFIED_ERROR, why.what) } else { why }
 }
 
 fn forwarded(client: &Client) -> Forwarded {

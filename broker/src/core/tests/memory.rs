@@ -329,27 +329,25 @@ fn a_client_keeps_the_room_for_its_delayed_will_when_new_sessions_take_the_rest(
     assert_eq!(w.sent(undelayed, Version::V5), [], "a refused client displaces nobody");
 }
 
-/// Publishes with QoS 2, and sends no PUBREL. Returns the reason code of the PUBREC, or `None` if the connection ends.
-fn open_handshake(w: &mut World, conn: ConnKey, packet_id: u16, dup: bool) -> Option<ReasonCode> {
+/// Publishes with QoS 2, and sends no PUBREL. Returns the reason code of the PUBREC.
+fn open_handshake(w: &mut World, conn: ConnKey, packet_id: u16, dup: bool) -> ReasonCode {
     let (qos, packet_id) = (QoS::ExactlyOnce, Some(id(packet_id)));
     w.send(conn, &Packet::Publish(Box::new(Publish { topic: "t".into(), qos, packet_id, dup, ..<_>::default() })));
     match &w.sent(conn, Version::V5)[..] {
-        [Packet::Pubrec(answer)] => Some(answer.reason),
-        [] | [Packet::Disconnect(_)] => None,
+        [Packet::Pubrec(answer)] => answer.reason,
         other => panic!("{other:?}"),
     }
 }
 
 #[test]
-fn open_qos_2_handshakes_count_and_a_repeated_one_is_never_denied() {
+fn open_qos_2_handshakes_count_and_leave_room_for_repeated_ones_and_for_sessions() {
     let mut w = World::new();
     let away = sessions::subscriber(&mut w, "t");
     w.run(Input::Closed { conn: away });
     let mut replica = Replica::of(&mut w);
     let connect = || Connect { client_id: "p".into(), ..sessions::durable(false) };
     let conn = replica.admit(&mut w, connect()).expect("has room");
-    (1..=250)
-        .for_each(|packet_id| assert_eq!(open_handshake(&mut w, conn, packet_id, false), Some(ReasonCode::SUCCESS)));
+    (1..=250).for_each(|packet_id| assert_eq!(open_handshake(&mut w, conn, packet_id, false), ReasonCode::SUCCESS));
     assert!(w.core.holding(conn).is_some_and(|held| held.bytes > 250 * 100));
 
     let (budgets, mut booked) = (replica.0.clone(), Stored::default());
@@ -358,19 +356,19 @@ fn open_qos_2_handshakes_count_and_a_repeated_one_is_never_denied() {
         budgets.book_stored(B, std::mem::replace(&mut booked, now), now);
     };
     fill_with(700_000, 30_000);
-    assert_eq!(open_handshake(&mut w, conn, 251, false), Some(ReasonCode::SUCCESS), "sessions leave an allowance");
+    assert_eq!(open_handshake(&mut w, conn, 251, false), ReasonCode::SUCCESS, "sessions leave an allowance");
     fill_with(540_000, 530_000);
-    assert_eq!(open_handshake(&mut w, conn, 252, false), Some(ReasonCode::SUCCESS), "what sessions do not use");
+    assert_eq!(open_handshake(&mut w, conn, 252, false), ReasonCode::SUCCESS, "what sessions do not use");
     fill_with(550_000, 540_000);
-    assert_eq!(open_handshake(&mut w, conn, 253, false), Some(ReasonCode::QUOTA_EXCEEDED));
+    assert_eq!(open_handshake(&mut w, conn, 253, false), ReasonCode::QUOTA_EXCEEDED);
 
     w.run(Input::Closed { conn });
     let conn = replica.admit(&mut w, connect()).expect("resumes");
     assert!(w.core.holding(conn).is_some_and(|held| held.bytes < 250 * 20), "it must have room to release them");
-    assert_eq!(open_handshake(&mut w, conn, 254, true), Some(ReasonCode::SUCCESS), "it may be queued already");
-    assert_eq!(open_handshake(&mut w, conn, 255, false), Some(ReasonCode::QUOTA_EXCEEDED));
+    assert_eq!(open_handshake(&mut w, conn, 254, true), ReasonCode::SUCCESS, "it may be queued already");
+    assert_eq!(open_handshake(&mut w, conn, 255, false), ReasonCode::QUOTA_EXCEEDED);
     fill_with(580_000, 570_000);
-    assert_eq!(open_handshake(&mut w, conn, 256, true), None);
+    assert_eq!(open_handshake(&mut w, conn, 256, true), ReasonCode::UNSPECIFIED_ERROR);
     let largest = Owner::new(1);
     replica.0.book_stored(B, Stored::default(), Stored { bytes: 1, handshakes: 0, largest });
     assert_eq!(replica.0.check_storing(B, largest, 20_000), Ok(()), "new sessions still fit");

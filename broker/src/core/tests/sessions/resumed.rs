@@ -195,31 +195,24 @@ fn p6_a_publish_that_is_repeated_after_its_node_has_died_is_queued_once() {
     assert_eq!(resume(&mut w).1, ["a", "b"]);
 }
 
-/// After a refusal in PUBREC, the application would send the message again, as a new one.
+/// After 0x97 (Quota exceeded), the application would send the message again, as a new one.
 #[test]
-fn p6_a_repeated_publish_that_meets_a_full_queue_is_neither_denied_nor_queued_twice() {
+fn p6_a_repeated_publish_that_meets_a_full_queue_has_an_unknown_outcome_and_its_client_stays() {
     let mut w = World::new();
     w.shard.limits.most.messages = 1;
     w.shard.limits.when_full = WhenFull::Refuse;
     away(&mut w, "t");
     let connect = Connect { client_id: "q".into(), ..durable(false) };
-    let publish = |dup| Packet::Publish(Box::new(Publish { dup, ..message(ExactlyOnce, "a") }));
+    let publish = |payload, dup| Packet::Publish(Box::new(Publish { dup, ..message(ExactlyOnce, payload) }));
     let (conn, _) = w.connecting_as(World::admitted("q"), connect.clone());
-    w.send(conn, &publish(false));
+    w.send(conn, &publish("a", false));
     w.fail_over();
-    let (conn, _) = resume_as(&mut w, World::admitted("q"), connect.clone());
-    w.send(conn, &publish(true));
-    assert_eq!(w.sent(conn, Version::V5), [disconnect(ReasonCode::SERVER_BUSY)]);
-
-    let (subscriber, queued) = resume(&mut w);
-    assert_eq!(queued, ["a"]);
-    w.send(subscriber, &Packet::Pubrec(ack(1)));
-    w.send(subscriber, &Packet::Pubcomp(ack(1)));
-    w.pass(Duration::from_secs(2));
     let (conn, _) = resume_as(&mut w, World::admitted("q"), connect);
-    w.send(conn, &publish(true));
-    assert_eq!(got(&mut w, conn), ["pubrec"]);
-    assert_eq!(got(&mut w, subscriber), ["pubrel 1"]);
+    w.send(conn, &publish("a", true));
+    assert_eq!(got(&mut w, conn), ["refused 0x80"]);
+    w.send(conn, &publish("b", false));
+    assert_eq!(got(&mut w, conn), ["refused 0x97"]);
+    assert_eq!(resume(&mut w).1, ["a"]);
 }
 
 /// MQTT 3.1.1 has no Receive Maximum: if a client publishes too much, the core stops reading.
