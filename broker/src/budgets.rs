@@ -28,7 +28,7 @@ use self::shares::Shares;
 use self::stored::StoredShares;
 use self::unauthenticated::Unauthenticated;
 pub(crate) use self::worker::WorkerBudget;
-use crate::core::{Lacking, MemoryBudget};
+use crate::core::{Lacking, MemoryBudget, Opener};
 use crate::identities::ByIdentity;
 
 /// What a connection over TCP takes before anything is read, bytes.
@@ -189,8 +189,8 @@ impl MemoryBudget for Budgets {
         self.stored.lock().check(broker, owner, more)
     }
 
-    fn has_room_for_handshake(&self, broker: BrokerId, is_repeated: bool) -> bool {
-        self.stored.lock().has_room_for_handshake(broker, is_repeated)
+    fn has_room_for_handshake(&self, broker: BrokerId, opener: Opener) -> bool {
+        self.stored.lock().has_room_for_handshake(broker, opener)
     }
 
     fn stored_for(&self, broker: BrokerId) -> usize {

@@ -8,7 +8,7 @@ use rookery_shard::worker_api::Owner;
 
 use super::shares::{Holders, Shares};
 use super::{Fill, Payer};
-use crate::core::Lacking;
+use crate::core::{Lacking, Opener};
 use crate::identities::ByIdentity;
 
 /// Open QoS 2 handshakes can always take one of so many parts of the memory.
@@ -67,12 +67,15 @@ impl StoredShares {
 
     /// Whether a publisher may open another handshake. Handshakes leave room for new sessions, even for those of the largest
     /// identity. New ones also leave room for repeated publishes, which a client must send before it can release them.
-    pub fn has_room_for_handshake(&self, broker: BrokerId, is_repeated: bool) -> bool {
-        let (payer, reserve) = (Payer::Broker(broker), reserve(self.held(broker)));
-        if is_repeated {
-            return self.handshakes.has_room(payer, 1) || self.brokers.has_room_to_store(payer, reserve * 3 / 2);
-        }
-        self.handshakes.has_room_to_keep(payer, 1) || self.brokers.has_room_to_store(payer, reserve * 2)
+    pub fn has_room_for_handshake(&self, broker: BrokerId, opener: Opener) -> bool {
+        let payer = Payer::Broker(broker);
+        let (open, reserve) = (self.handshakes.held(payer), reserve(self.held(broker)));
+        let (left_of_allowance, left_of_share) = match opener {
+            Opener::Heavy => (open, reserve * 3),
+            Opener::Light => (open / 3, reserve * 2),
+            Opener::Repeating => (0, reserve * 3 / 2),
+        };
+        self.handshakes.has_room(payer, 1 + left_of_allowance) || self.brokers.has_room_to_store(payer, left_of_share)
     }
 
     /// What `owner` must leave to the broker's other identities.
@@ -86,7 +89,7 @@ impl StoredShares {
         self.brokers.fill("session", |_, payer, more| match payer {
             Payer::Broker(broker) => {
                 self.check(broker, self.identities.largest(broker), more) != Err(Lacking::Memory)
-                    && self.has_room_for_handshake(broker, false)
+                    && self.has_room_for_handshake(broker, Opener::Heavy)
             }
             Payer::Account(_) | Payer::Cluster => true,
         })

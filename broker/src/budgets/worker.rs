@@ -8,7 +8,7 @@ use rookery_base::ids::BrokerId;
 use rookery_shard::worker_api::Owner;
 
 use super::Budgets;
-use crate::core::{Lacking, MemoryBudget};
+use crate::core::{Lacking, MemoryBudget, Opener};
 use crate::identities::ByIdentity;
 
 #[derive(Debug)]
@@ -48,8 +48,8 @@ impl MemoryBudget for WorkerBudget {
         self.budgets.check_storing(broker, owner, more)
     }
 
-    fn has_room_for_handshake(&self, broker: BrokerId, is_repeated: bool) -> bool {
-        self.budgets.has_room_for_handshake(broker, is_repeated)
+    fn has_room_for_handshake(&self, broker: BrokerId, opener: Opener) -> bool {
+        self.budgets.has_room_for_handshake(broker, opener)
     }
 
     fn stored_for(&self, broker: BrokerId) -> usize {

@@ -106,7 +106,7 @@ use self::subscribe::Barriers;
 use self::sys_topics::System;
 pub use self::sys_topics::{Bulletin, Facts, Overview, Watched};
 use self::tenants::Tenants;
-pub use self::tenants::{Counts, Figures, Lacking, MemoryBudget, MemoryLimit, Quota, Tally, Traffic, Usage};
+pub use self::tenants::{Counts, Figures, Lacking, MemoryBudget, MemoryLimit, Opener, Quota, Tally, Traffic, Usage};
 use self::trace::Traces;
 pub use self::view::{Admitted, Applicant, AuthRequest, Certificate, Passed, Principal, Transport, Unkept, View};
 use self::will::Wills;

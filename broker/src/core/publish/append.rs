@@ -15,19 +15,25 @@ use crate::core::clients::Forwarded;
 use crate::core::dropped::Missed;
 use crate::core::keys::{RouteIndex, TenantIndex};
 use crate::core::routes::Blocked;
-use crate::core::tenants::Matches;
+use crate::core::tenants::{Matches, Opener};
 use crate::core::view::DISK_FULL;
 use crate::mqtt::codec::{QoS, ReasonCode};
 use crate::mqtt::session::{Ending, Marks, Message};
 
 /// Most shared subscriptions that a message names as served. A further one may get it twice, while its queue begins or ends.
 const SERVED_GROUPS: usize = 4096;
+/// A publisher with so many open QoS 2 handshakes is [`Opener::Heavy`]. Libraries keep up to 20 in flight by default.
+const MANY_HANDSHAKES: usize = 32;
 
 const QUEUE_FULL: Ending = Ending::with(ReasonCode::QUOTA_EXCEEDED, "the queue of a subscriber is full");
 const BROKER_FULL: Ending = Ending::with(ReasonCode::QUOTA_EXCEEDED, "the broker's queues are full");
 const HANDSHAKES_FULL: Ending = Ending::with(
     ReasonCode::QUOTA_EXCEEDED,
     "open QoS 2 handshakes and sessions have used up the broker's share of this node's limits.session_mib",
+);
+const TOO_MANY_HANDSHAKES: Ending = Ending::with(
+    ReasonCode::QUOTA_EXCEEDED,
+    "the client has many open QoS 2 handshakes, and the broker's share of this node's limits.session_mib is running out",
 );
 
 /// The shards that get a message.
@@ -66,11 +72,20 @@ impl Core {
     /// Checks that the shards can remember a QoS 2 publish. They do that only for publishers with sessions.
     fn check_handshake(&self, origin: &Origin) -> Result<(), Obstacle> {
         let Some(client) = origin.session.and_then(|key| self.clients.client(key)) else { return Ok(()) };
-        let is_repeated = origin.packet_id.is_some_and(|id| client.session().is_repeated(id));
-        if client.session_name().is_none() || self.tenants.has_room_for_handshake(client.broker(), is_repeated) {
+        let session = client.session();
+        // Otherwise a client that never sends PUBREL would get more room with each reconnect.
+        let may_repeat = session.open_handshakes() <= usize::from(session.receive_maximum());
+        let (opener, why) = if may_repeat && origin.packet_id.is_some_and(|id| session.is_repeated(id)) {
+            (Opener::Repeating, HANDSHAKES_FULL)
+        } else if session.open_handshakes() >= MANY_HANDSHAKES {
+            (Opener::Heavy, TOO_MANY_HANDSHAKES)
+        } else {
+            (Opener::Light, HANDSHAKES_FULL)
+        };
+        if client.session_name().is_none() || self.tenants.has_room_for_handshake(client.broker(), opener) {
             return Ok(());
         }
-        Err(Obstacle::Refused(HANDSHAKES_FULL))
+        Err(Obstacle::Refused(why))
     }
 
     /// Checks that the shards of `plan` take a message now.

@@ -50,6 +50,17 @@ impl Lacking {
     }
 }
 
+/// Who opens a QoS 2 handshake. When memory runs out, they are refused in this order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Opener {
+    /// A publisher that has many handshakes open already.
+    Heavy,
+    /// Any other publisher of a new message.
+    Light,
+    /// A publisher whose earlier connection may have published the message, and that keeps to the Receive Maximum.
+    Repeating,
+}
+
 /// The node's budget for what tenants keep, which all workers share. Calls are short.
 pub trait MemoryBudget: Send + Sync + std::fmt::Debug {
     /// What the broker keeps on one worker has changed from `before` to `now` bytes.
@@ -64,8 +75,8 @@ pub trait MemoryBudget: Send + Sync + std::fmt::Debug {
     /// # Errors
     /// What they lack.
     fn check_storing(&self, broker: BrokerId, owner: Option<Owner>, more: usize) -> Result<(), Lacking>;
-    /// Whether they have room for another open QoS 2 handshake. `is_repeated`: an earlier connection may have published its message.
-    fn has_room_for_handshake(&self, broker: BrokerId, is_repeated: bool) -> bool;
+    /// Whether they have room for another open QoS 2 handshake.
+    fn has_room_for_handshake(&self, broker: BrokerId, opener: Opener) -> bool;
     /// What the node's replicas hold for the broker, bytes.
     fn stored_for(&self, broker: BrokerId) -> usize;
 }

@@ -28,7 +28,7 @@ use slab::Slab;
 pub use self::account::{MemoryLimit, Usage};
 pub use self::counts::{Counts, Figures, Traffic};
 pub use self::groups::{GroupId, Member};
-pub use self::kept_bytes::{Lacking, MemoryBudget, of_consumers, of_session, of_subscription, of_will};
+pub use self::kept_bytes::{Lacking, MemoryBudget, Opener, of_consumers, of_session, of_subscription, of_will};
 pub use self::matches::{Matches, Receiver};
 pub use self::options::Options;
 pub use self::quota::{Quota, Tally};
@@ -378,8 +378,8 @@ impl Tenants {
     }
 
     /// See [`MemoryBudget::has_room_for_handshake`].
-    pub fn has_room_for_handshake(&self, broker: BrokerId, is_repeated: bool) -> bool {
-        self.budget.as_deref().is_none_or(|budget| budget.has_room_for_handshake(broker, is_repeated))
+    pub fn has_room_for_handshake(&self, broker: BrokerId, opener: Opener) -> bool {
+        self.budget.as_deref().is_none_or(|budget| budget.has_room_for_handshake(broker, opener))
     }
 
     /// Something else that the broker keeps on this worker has changed from `before` to `now` bytes.

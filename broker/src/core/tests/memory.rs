@@ -340,12 +340,13 @@ fn open_handshake(w: &mut World, conn: ConnKey, packet_id: u16, dup: bool) -> Re
 }
 
 #[test]
-fn open_qos_2_handshakes_count_and_leave_room_for_repeated_ones_and_for_sessions() {
+fn open_qos_2_handshakes_count_and_leave_room_for_other_publishers_repeats_and_sessions() {
     let mut w = World::new();
     let away = sessions::subscriber(&mut w, "t");
     w.run(Input::Closed { conn: away });
     let mut replica = Replica::of(&mut w);
     let connect = || Connect { client_id: "p".into(), ..sessions::durable(false) };
+    let other = replica.admit(&mut w, Connect { client_id: "q".into(), ..connect() }).expect("has room");
     let conn = replica.admit(&mut w, connect()).expect("has room");
     (1..=250).for_each(|packet_id| assert_eq!(open_handshake(&mut w, conn, packet_id, false), ReasonCode::SUCCESS));
     assert!(w.core.holding(conn).is_some_and(|held| held.bytes > 250 * 100));
@@ -355,12 +356,15 @@ fn open_qos_2_handshakes_count_and_leave_room_for_repeated_ones_and_for_sessions
         let now = Stored { bytes, handshakes, largest: None };
         budgets.book_stored(B, std::mem::replace(&mut booked, now), now);
     };
-    fill_with(700_000, 30_000);
+    fill_with(700_000, 20_000);
     assert_eq!(open_handshake(&mut w, conn, 251, false), ReasonCode::SUCCESS, "sessions leave an allowance");
-    fill_with(540_000, 530_000);
+    fill_with(480_000, 470_000);
     assert_eq!(open_handshake(&mut w, conn, 252, false), ReasonCode::SUCCESS, "what sessions do not use");
-    fill_with(550_000, 540_000);
+    fill_with(540_000, 530_000);
     assert_eq!(open_handshake(&mut w, conn, 253, false), ReasonCode::QUOTA_EXCEEDED);
+    assert_eq!(open_handshake(&mut w, other, 1, false), ReasonCode::SUCCESS, "one publisher cannot take all");
+    fill_with(550_000, 540_000);
+    assert_eq!(open_handshake(&mut w, other, 2, false), ReasonCode::QUOTA_EXCEEDED);
 
     w.run(Input::Closed { conn });
     let conn = replica.admit(&mut w, connect()).expect("resumes");
@@ -372,6 +376,24 @@ fn open_qos_2_handshakes_count_and_leave_room_for_repeated_ones_and_for_sessions
     let largest = Owner::new(1);
     replica.0.book_stored(B, Stored::default(), Stored { bytes: 1, handshakes: 0, largest });
     assert_eq!(replica.0.check_storing(B, largest, 20_000), Ok(()), "new sessions still fit");
+}
+
+#[test]
+fn a_client_that_abandons_handshakes_gains_no_room_by_reconnecting() {
+    let mut w = World::new();
+    let away = sessions::subscriber(&mut w, "t");
+    w.run(Input::Closed { conn: away });
+    let mut replica = Replica::of(&mut w);
+    let connect = || Connect { client_id: "p".into(), ..sessions::durable(false) };
+    let conn = replica.admit(&mut w, connect()).expect("has room");
+    let last = Settings::default().receive_maximum + 1;
+    (1..=last).for_each(|packet_id| assert_eq!(open_handshake(&mut w, conn, packet_id, false), ReasonCode::SUCCESS));
+    w.run(Input::Closed { conn });
+
+    let conn = replica.admit(&mut w, connect()).expect("resumes");
+    replica.0.book_stored(B, Stored::default(), Stored { bytes: 540_000, handshakes: 530_000, largest: None });
+    assert_eq!(open_handshake(&mut w, conn, last, true), ReasonCode::SUCCESS, "an open one needs no more room");
+    assert_eq!(open_handshake(&mut w, conn, last + 1, true), ReasonCode::UNSPECIFIED_ERROR);
 }
 
 #[test]

@@ -86,6 +86,16 @@ impl Session {
         self.feed().is_some_and(|feed| feed.handshakes.repeated.contains(&id))
     }
 
+    /// How many QoS 2 publishes wait for their PUBREL, including those of earlier connections.
+    pub fn open_handshakes(&self) -> usize {
+        self.received.len()
+    }
+
+    /// How many publishes the client may have unacknowledged.
+    pub fn receive_maximum(&self) -> u16 {
+        self.receive_maximum
+    }
+
     /// The memory for the QoS 2 publishes that wait for their PUBREL. They can exceed the Receive Maximum. Those of earlier
     /// connections take little, so a client that resumes has room to release them.
     pub fn handshake_bytes(&self) -> usize {
