@@ -1,6 +1,6 @@
 //! A worker's mailbox: messages from other threads.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::mem;
 use std::net::SocketAddr;
@@ -20,7 +20,7 @@ use rookery_shard::worker_api::{
 use rookery_storage::retained::Page;
 use tokio::io::DuplexStream;
 
-use super::core::{Admitted, ConnKey, Logged, Passed, ProgramPublish, Settings, Transport, Verdict};
+use super::core::{Admitted, ConnKey, ConnectQueues, Logged, Passed, ProgramPublish, Settings, Transport, Verdict};
 use super::transport::Incoming;
 use super::worker::Turns;
 use crate::core::Addressees;
@@ -134,7 +134,7 @@ pub struct Mailbox {
     /// The worker's state, while the worker sleeps.
     pub(crate) sleeper: Mutex<Option<Box<Turns>>>,
     /// The worker updates it at each tick.
-    pub(crate) backlogged: Mutex<BTreeSet<BrokerId>>,
+    pub(crate) connect_queues: Mutex<ConnectQueues>,
 }
 
 /// A sender that finds the queue empty must wake the worker, or take the worker's turn. Later senders rely on that.
@@ -198,7 +198,12 @@ impl Mailbox {
 
     /// Whether so many CONNECTs of the broker wait at this worker that further handshakes should wait too (R21).
     pub fn is_backlogged(&self, broker: BrokerId) -> bool {
-        self.backlogged.lock().contains(&broker)
+        self.connect_queues.lock().backlogged.contains(&broker)
+    }
+
+    /// Whether a client of the broker has just given up while its CONNECT waited at this worker.
+    pub fn is_impatient(&self, broker: BrokerId) -> bool {
+        self.connect_queues.lock().impatient.contains(&broker)
     }
 
     /// Whether the mailbox is empty.

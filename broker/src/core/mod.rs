@@ -101,7 +101,7 @@ pub use self::routes::Batch;
 use self::routes::Routes;
 use self::sample::Samplers;
 use self::slow_subscribers::SlowSubscribers;
-pub use self::stats::{Backlog, DropReason, Dropped, Overload, Stats, Work};
+pub use self::stats::{Backlog, ConnectQueues, DropReason, Dropped, Overload, Stats, Work};
 use self::subscribe::Barriers;
 use self::sys_topics::System;
 pub use self::sys_topics::{Bulletin, Facts, Overview, Watched};

@@ -1,6 +1,6 @@
 //! A worker's counters. `node::health` turns them into metrics.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rookery_base::ids::BrokerId;
 
@@ -149,6 +149,15 @@ impl FromIterator<Self> for Backlog {
         }
         sum
     }
+}
+
+/// What the listeners must know about the CONNECTs that wait at a worker, to schedule TLS handshakes (R21).
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ConnectQueues {
+    /// The brokers with more of them than are needed to keep the cluster busy.
+    pub backlogged: BTreeSet<BrokerId>,
+    /// The brokers of which a waiting client has just given up.
+    pub impatient: BTreeSet<BrokerId>,
 }
 
 /// Counters of one worker since its start.

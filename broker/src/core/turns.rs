@@ -1,12 +1,11 @@
 //! Resumes the clients that wait at a gate, while the gate has room (R21).
 
 use rookery_base::clock::Moment;
-use rookery_base::ids::BrokerId;
 
 use super::clients::Clients;
 use super::gates::{GateId, Turn, Waiting};
 use super::parking::Parking;
-use super::{Core, Effect};
+use super::{ConnectQueues, Core, Effect};
 
 /// The worker buffers the unprocessed input of each waiting publisher. It shortens its reads to keep the total near this
 /// many bytes.
@@ -49,9 +48,9 @@ impl Core {
         }
     }
 
-    /// The brokers with more waiting CONNECTs than are needed to keep the cluster busy.
-    pub fn backlogged_brokers(&self) -> impl Iterator<Item = BrokerId> {
-        self.gates.backlogged(GateId::Connects)
+    /// The state of the waiting CONNECTs.
+    pub fn connect_queues(&self, now: Moment) -> ConnectQueues {
+        self.gates.connect_queues(now)
     }
 
     /// The most bytes that the driver should read from a socket at once.

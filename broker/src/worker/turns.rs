@@ -23,7 +23,7 @@ use super::due::Alarm;
 use super::parked::ParkedSockets;
 use super::ready::Ready;
 use super::{Input, PROGRESS_EVERY, Shared, Stats};
-use crate::core::ConnKey;
+use crate::core::{ConnKey, ConnectQueues};
 use crate::mailbox::{Mail, Mailbox};
 use crate::mqtt::codec::ReasonCode;
 use crate::serve::Connection;
@@ -85,7 +85,7 @@ impl Ticker {
         shared.step(Input::Tick);
         shared.flush();
         let (now, mut core) = (shared.now(), shared.core.borrow_mut());
-        *shared.own_mailbox().backlogged.lock() = core.backlogged_brokers().collect();
+        *shared.own_mailbox().connect_queues.lock() = core.connect_queues(now);
         if now.since(self.published) >= STATS_EVERY {
             self.published = now;
             *self.stats.lock() = (core.stats.clone(), core.connections());
@@ -103,7 +103,7 @@ impl Drop for Owner {
     fn drop(&mut self) {
         let turns = self.0.sleeper.lock().take();
         drop(turns);
-        self.0.backlogged.lock().clear();
+        *self.0.connect_queues.lock() = ConnectQueues::default();
     }
 }
 

@@ -1,7 +1,7 @@
 //! One gate. Each broker has a window of its own, so slow work of one broker does not stop the others. A second window
 //! bounds all brokers together.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use rookery_base::clock::Moment;
@@ -143,8 +143,9 @@ impl Gate {
         self.shares.get(&broker).map_or(Load::Idle, Share::load)
     }
 
-    pub fn backlogged(&self) -> impl Iterator<Item = BrokerId> {
-        self.shares.iter().filter(|(_, share)| share.load() == Load::Backlogged).map(|(broker, _)| *broker)
+    /// The brokers whose shares meet `condition`.
+    pub fn brokers(&self, condition: impl Fn(&Share) -> bool) -> BTreeSet<BrokerId> {
+        self.shares.iter().filter(|(_, share)| condition(share)).map(|(broker, _)| *broker).collect()
     }
 
     pub fn is_unused(&self) -> bool {

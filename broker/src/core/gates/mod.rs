@@ -19,7 +19,7 @@ use rookery_base::quota::Ticket;
 use self::gate::Gate;
 use self::share::{LEAST_BACKLOG, Load};
 use super::keys::{ConnKey, ParkedKey, RouteIndex};
-use super::stats::{Backlog, Work};
+use super::stats::{Backlog, ConnectQueues, Work};
 use crate::mqtt::codec::PacketId;
 
 /// The bytes of publishes that a broker may always have in flight at a gate.
@@ -318,9 +318,12 @@ impl Gates {
         gate.waiters() as f64 > gate.finished_per_target() as f64 * time.div_duration_f64(self.targets.of(id))
     }
 
-    /// The brokers with a long queue at the gate.
-    pub fn backlogged(&self, gate: GateId) -> impl Iterator<Item = BrokerId> {
-        self.all.get(&gate).into_iter().flat_map(Gate::backlogged)
+    pub fn connect_queues(&self, now: Moment) -> ConnectQueues {
+        let Some(gate) = self.all.get(&GateId::Connects) else { return ConnectQueues::default() };
+        ConnectQueues {
+            backlogged: gate.brokers(|share| share.load() == Load::Backlogged),
+            impatient: gate.brokers(|share| share.is_impatient(now)),
+        }
     }
 
     /// Whether no gate has been used for some seconds.

@@ -9,6 +9,8 @@ use super::waiters::{Order, Pick};
 
 /// How long the broker's clients count as impatient after one has given up.
 const REMEMBERED: Duration = Duration::from_secs(10);
+/// For so long, the listeners are told about it. They look several times a second.
+const ANNOUNCED: Duration = Duration::from_secs(1);
 /// The resolution of waits.
 const STEP: Duration = Duration::from_millis(250);
 /// Hang-ups are noticed late, so the timeout is near the shortest waits. One in so many may be shorter, for other reasons.
@@ -53,6 +55,10 @@ impl Patience {
             Some(waited) => *self.waits.entry(waited.div_duration_f32(STEP) as u32).or_default() += 1,
             None => self.turns_for_newest = MOST_FOR_NEWEST.min(self.turns_for_newest + NEWEST_PER_MISS),
         }
+    }
+
+    pub fn has_just_given_up(&self, now: Moment) -> bool {
+        now.since(self.last_given_up) < ANNOUNCED
     }
 
     /// A client has got its turn.

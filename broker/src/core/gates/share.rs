@@ -141,6 +141,11 @@ impl Share {
         }
     }
 
+    /// Whether a client has just given up.
+    pub fn is_impatient(&self, now: Moment) -> bool {
+        self.patience.as_ref().is_some_and(|patience| patience.has_just_given_up(now))
+    }
+
     pub fn is_overloaded(&self, now: Moment) -> bool {
         self.waited.is_some_and(|(first, last)| last.since(first) >= OVERLOADED_AFTER && now.since(last) < BREAK)
     }
@@ -185,6 +190,13 @@ mod tests {
         let waiters = [(4000, 1), (3500, 2), (800, 1), (600, 1)];
         assert_eq!(turns(&mut impatient(waiters), Load::Idle), [4000, 800, 600, 3500]);
         assert_eq!(turns(&mut impatient(waiters), Load::Busy), [4000, 800, 3500, 600]);
+    }
+
+    #[test]
+    fn a_broker_is_impatient_only_just_after_a_client_has_given_up() {
+        assert!(!Share::new(GateId::Connects).is_impatient(NOW));
+        let after = |millis| twenty_of_one_shard().is_impatient(Moment(NOW.0 + Duration::from_millis(millis)));
+        assert_eq!([0, 900, 1100].map(after), [true, true, false]);
     }
 
     #[test]

@@ -109,6 +109,12 @@ impl<T> HelloQueue<T> {
         }
     }
 
+    /// The same for each broker whose clients give up while their CONNECTs wait.
+    pub fn note_given_up_where(&mut self, is_impatient: impl Fn(BrokerId) -> bool) {
+        let impatient = self.shares.iter_mut().filter(|(tenant, _)| tenant.is_some_and(&is_impatient));
+        impatient.for_each(|(_, share)| share.order.note_given_up());
+    }
+
     pub fn remove(&mut self, Place(tenant, number): Place) -> Option<T> {
         let share = self.shares.get_mut(&tenant)?;
         let (item, bytes) = share.items.remove(&number)?;

@@ -122,6 +122,8 @@ pub trait Workers: Send + Sync + 'static {
     }
     /// See [`Mailbox::is_backlogged`]. One worker is enough.
     fn is_backlogged(&self, broker: BrokerId) -> bool;
+    /// See [`Mailbox::is_impatient`]. One worker is enough.
+    fn is_impatient(&self, broker: BrokerId) -> bool;
 }
 
 impl Workers for Vec<Arc<Mailbox>> {
@@ -135,6 +137,10 @@ impl Workers for Vec<Arc<Mailbox>> {
 
     fn is_backlogged(&self, broker: BrokerId) -> bool {
         self.iter().any(|worker| worker.is_backlogged(broker))
+    }
+
+    fn is_impatient(&self, broker: BrokerId) -> bool {
+        self.iter().any(|worker| worker.is_impatient(broker))
     }
 }
 

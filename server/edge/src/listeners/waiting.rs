@@ -90,6 +90,7 @@ impl<'a> Waiting<'a> {
     /// Probes the next sockets, and closes those that are gone or have waited too long.
     pub fn tick(&mut self) {
         self.ticks += 1;
+        self.queue.note_given_up_where(|broker| self.listener.workers.is_impatient(broker));
         let len = self.queue.len();
         for _ in 0..(len / TICKS_PER_ROTATION).max(LEAST_PROBES).min(len) {
             let Some((place, waiter)) = self.queue.visit_next() else { return };

@@ -142,6 +142,10 @@ impl listeners::Workers for Cells {
         self.all().any(|cell| cell.mailboxes().iter().any(|worker| worker.is_backlogged(broker)))
     }
 
+    fn is_impatient(&self, broker: BrokerId) -> bool {
+        self.all().any(|cell| cell.mailboxes().iter().any(|worker| worker.is_impatient(broker)))
+    }
+
     fn post(&self, worker: usize, mail: Vec<Mail>) {
         // Between two incarnations, the connections are closed.
         if let Some(services) = self.front() {

@@ -45,6 +45,7 @@ struct State {
     names: Vec<Option<Arc<str>>>,
     sources: Vec<SocketAddr>,
     released: u64,
+    has_reported_impatience: bool,
     /// While this is there, claims get no answer.
     stalled: Option<Vec<ClaimRequest>>,
     /// The released claims whose workers have not been told.
@@ -78,6 +79,12 @@ impl super::Workers for Fake {
     fn is_backlogged(&self, broker: BrokerId) -> bool {
         self.mailboxes.is_backlogged(broker)
     }
+
+    fn is_impatient(&self, broker: BrokerId) -> bool {
+        let is_impatient = self.mailboxes.is_impatient(broker);
+        self.state.lock().has_reported_impatience |= is_impatient;
+        is_impatient
+    }
 }
 
 impl Fake {
@@ -92,6 +99,11 @@ impl Fake {
     pub fn resume_claims(&self) {
         let stalled = self.state.lock().stalled.take();
         stalled.into_iter().flatten().for_each(|request| self.claim(request));
+    }
+
+    /// Whether a listener has learned that clients give up at a worker.
+    pub fn has_reported_impatience(&self) -> bool {
+        self.state.lock().has_reported_impatience
     }
 
     /// The server names that clients used since the last call.

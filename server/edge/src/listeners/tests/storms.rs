@@ -102,6 +102,21 @@ async fn r21_the_newest_goes_first_after_a_client_has_given_up_during_its_handsh
 }
 
 #[tokio::test]
+async fn r21_the_newest_goes_first_after_a_client_has_given_up_at_its_worker() {
+    let world = World::with(1, Settings::default(), Bounds { handshakes: 1, ..Bounds::new(1000) });
+    let (mut backlog, mut clients) = (world.backlog().await, Vec::new());
+    for count in 1..=3 {
+        clients.push(world.hello(NAME).await);
+        world.until_waiting(Transport::Tls, count).await;
+    }
+    backlog.pop();
+    until(|| world.fake.has_reported_impatience()).await;
+    world.fake.resume_claims();
+    assert_eq!(within(clients[2].read_u8()).await.unwrap(), HANDSHAKE_RECORD);
+    assert_eq!(world.listeners.stats()[&Transport::Tls].waiting, 2);
+}
+
+#[tokio::test]
 async fn p12_a_waiting_client_is_closed_to_make_room_for_newer_connections() {
     let budgets = Budgets::new(1 << 20, usize::MAX);
     let world = World::within(budgets.clone(), &on_loopback(), 1, Settings::default(), Bounds::new(1000));
