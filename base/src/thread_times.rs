@@ -46,14 +46,25 @@ fn parse(comm: &str, schedstat: &str) -> Option<ThreadTime> {
 /// takes over its tasks, so only the sum shows how busy the pool is.
 pub fn busiest(before: &ThreadTimes, now: &ThreadTimes, (pool, size): (&str, u32)) -> Duration {
     let (mut most, mut of_pool) = (Duration::ZERO, Duration::ZERO);
-    for (id, thread) in now.iter().filter(|_| !before.is_empty()) {
-        let wanted = thread.wanted.saturating_sub(before.get(id).map_or(Duration::ZERO, |it| it.wanted));
+    for (name, wanted) in wanted_between(before, now) {
         most = most.max(wanted);
-        if thread.name == pool {
+        if name == pool {
             of_pool += wanted;
         }
     }
     most.max(of_pool / size.max(1))
+}
+
+/// The most time that one thread whose name begins with `prefix` has wanted between two readings.
+pub fn busiest_named(before: &ThreadTimes, now: &ThreadTimes, prefix: &str) -> Duration {
+    let named = wanted_between(before, now).filter(|(name, _)| name.starts_with(prefix));
+    named.map(|(_, wanted)| wanted).max().unwrap_or_default()
+}
+
+fn wanted_between<'a>(before: &ThreadTimes, now: &'a ThreadTimes) -> impl Iterator<Item = (&'a str, Duration)> {
+    now.iter().filter(|_| !before.is_empty()).map(|(id, thread)| {
+        (thread.name.as_str(), thread.wanted.saturating_sub(before.get(id).map_or(Duration::ZERO, |it| it.wanted)))
+    })
 }
 
 #[cfg(test)]
@@ -78,5 +89,12 @@ mod tests {
         let now = times(&[(1, "pool\n", "400 0 2\n"), (2, "pool\n", "300 0 2\n"), (3, "pool\n", "200 0 1\n")]);
         let busiest = [1, 2, 4].map(|size| busiest(&before, &now, ("pool", size)).as_nanos());
         assert_eq!(busiest, [800, 400, 300]);
+    }
+
+    #[test]
+    fn threads_are_chosen_by_the_beginning_of_their_names() {
+        let before = times(&[(1, "a-1\n", "0 0 1\n")]);
+        let now = times(&[(1, "a-1\n", "100 0 2\n"), (2, "a-2\n", "200 0 2\n"), (3, "b\n", "900 0 1\n")]);
+        assert_eq!(["a-", "c"].map(|prefix| busiest_named(&before, &now, prefix).as_nanos()), [200, 0]);
     }
 }

@@ -28,4 +28,4 @@ pub use mailbox::{ClientsAnswer, LocalBatch, Mail, Mailbox, Published};
 pub use quota::SharedQuota;
 pub use seats::{Counted, Seat, Seats, Source, Tally};
 pub use services::Services;
-pub use worker::{Worker, WorkerConfig, WorkerStats};
+pub use worker::{WORKER_THREADS, Worker, WorkerConfig, WorkerStats};

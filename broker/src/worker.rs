@@ -60,6 +60,8 @@ pub struct WorkerConfig {
 
 /// About how often an idle worker reports progress. Short compared to `limits::LEASE_RENEW_EVERY`.
 pub const PROGRESS_EVERY: Duration = Duration::from_millis(500);
+/// What the names of the workers' threads begin with.
+pub const WORKER_THREADS: &str = "worker-";
 
 /// A running worker.
 pub struct Worker {
@@ -102,7 +104,7 @@ impl Worker {
         let published = stats.clone();
         // The runtime cannot move between threads, so the worker's thread creates it.
         let (tell, made) = mpsc::sync_channel(1);
-        let thread = std::thread::Builder::new().name(format!("worker-{}", config.id)).spawn(move || {
+        let thread = std::thread::Builder::new().name(format!("{WORKER_THREADS}{}", config.id)).spawn(move || {
             let made = config.clock.now();
             match tokio::runtime::Builder::new_current_thread().enable_all().build_local(LocalOptions::default()) {
                 Ok(runtime) => {

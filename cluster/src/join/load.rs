@@ -14,7 +14,7 @@ pub struct Load {
     pub cpu_percent: u32,
     /// The share of the last seconds in which its disk was syncing.
     pub disk_percent: u32,
-    /// Set while clients have to wait for admission all the time.
+    /// Set while clients have to wait for admission all the time, or a worker cannot keep up.
     pub overload: Option<Overload>,
     /// The memory budgets that are exhausted.
     pub shortages: Vec<Shortage>,
@@ -29,7 +29,7 @@ pub struct Load {
 pub struct Overload {
     /// The broker.
     pub broker: BrokerId,
-    /// `logins`, `connects`, `subscribes` or `publishes`.
+    /// `logins`, `connects`, `subscribes` or `publishes`, which wait for admission, or `messages`, which saturate a worker.
     pub work: String,
     /// How many clients of all brokers wait at the node.
     pub waiting: u64,

@@ -6,6 +6,7 @@ mod bench;
 mod broker_backup;
 mod certificates;
 mod dev_folder;
+mod flood;
 mod listeners;
 mod log;
 mod manual;

@@ -29,6 +29,7 @@ const PURE: &[&str] = &[
     "broker/src/mqtt",
     "broker/src/rare",
     "cluster/metadata/src",
+    "server/node/src/node/load/flood",
     "server/node/src/node/usage/meter",
     "cluster/net/src/book",
     "cluster/net/src/membership",

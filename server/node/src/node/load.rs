@@ -1,6 +1,8 @@
 //! Measures this node's load and finds its bottleneck. The status and the metrics show both, and file merges wait
 //! while the node is saturated.
 
+mod flood;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,13 +11,14 @@ use std::time::Duration;
 use rookery_base::disk::PacedDisk;
 use rookery_base::ids::BrokerId;
 use rookery_base::thread_times::{self, ThreadTimes};
-use rookery_broker::WorkerStats;
 use rookery_broker::budgets::Fill;
 use rookery_broker::core::{Backlog, Work};
+use rookery_broker::{WORKER_THREADS, WorkerStats};
 use rookery_cluster::feeds::DiskFill;
 use rookery_cluster::join::load::{DiskShortage, Load, Overload, Shortage};
 use tokio::time::sleep;
 
+use self::flood::Floods;
 use super::Host;
 use super::admin::Admin;
 use super::cells::Cells;
@@ -33,6 +36,7 @@ pub async fn watch(
 ) {
     let clock = host.clock();
     let (mut cpu_time, mut threads) = (Duration::ZERO, ThreadTimes::new());
+    let mut floods = Floods::default();
     loop {
         let (began, disk_before) = (clock.now(), disk.busy_time());
         sleep(began.about(MEASURE_EVERY).lazily().since(began)).await;
@@ -41,10 +45,14 @@ pub async fn watch(
         let elapsed = clock.now().since(began);
         admin.gauges.set_cpu(cpu_time.saturating_sub(cpu_before), elapsed);
         let percent = |busy: Duration| (100.0 * busy.div_duration_f64(elapsed).min(1.0)) as u32;
+        let worker_percent = percent(thread_times::busiest_named(&threads_before, &threads, WORKER_THREADS));
+        let flooding = floods.measure(worker_percent, elapsed, || admin.cells.cluster().usage.traffic());
         let load = Load {
             cpu_percent: percent(thread_times::busiest(&threads_before, &threads, shard_threads)),
             disk_percent: percent(disk.busy_time().saturating_sub(disk_before)),
-            overload: overload(backlog(&admin.cells)).or_else(|| overload_of_logins(&admin.cells)),
+            overload: overload(backlog(&admin.cells))
+                .or_else(|| overload_of_logins(&admin.cells))
+                .or_else(|| flooding.map(overload_of_messages)),
             shortages: shortages(&admin.cells),
             disk_shortage: disk_shortage(&admin.cells),
             full_ingests: full_ingests(&admin),
@@ -70,6 +78,10 @@ fn overload(backlog: Backlog) -> Option<Overload> {
 fn overload_of_logins(cells: &Cells) -> Option<Overload> {
     let backlog = cells.cluster().admission.login_backlog()?;
     Some(Overload { broker: backlog.broker, work: "logins".to_owned(), waiting: backlog.waiting as u64 })
+}
+
+fn overload_of_messages(broker: BrokerId) -> Overload {
+    Overload { broker, work: "messages".to_owned(), waiting: 0 }
 }
 
 fn shortages(cells: &Cells) -> Vec<Shortage> {

@@ -64,6 +64,11 @@ impl UsageRecorder {
         }
     }
 
+    /// The traffic of each broker since the node started.
+    pub fn traffic(&self) -> Vec<(BrokerId, Usage)> {
+        self.meter.lock().traffic().collect()
+    }
+
     /// Proposes all that was counted. What fails stays for the next call.
     pub async fn flush(&self) {
         // During an outage, pending rows grow in place. Batches would pile up.

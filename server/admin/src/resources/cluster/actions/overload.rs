@@ -8,7 +8,7 @@ use rookery_cluster::join::load::{Bottleneck, DiskShortage, Shortage};
 use crate::api::health::{Seen, listed};
 
 impl Seen<'_> {
-    /// One message for each broker whose clients wait for admission, for each exhausted memory budget, for disks
+    /// One message for each broker whose clients are slowed down, for each exhausted memory budget, for disks
     /// without room, and for each broker with a full ingest.
     pub(super) fn overloads(&self) -> Vec<String> {
         let mut waiting = BTreeMap::<(BrokerId, &str), u64>::new();
@@ -17,7 +17,8 @@ impl Seen<'_> {
         }
         let slowed = waiting.into_iter().map(|((broker, work), clients)| {
             let (broker, bottleneck) = (self.broker(broker), self.bottleneck());
-            format!("{broker} sends more {work} than the cluster can serve (clients waiting: {clients}); {bottleneck}")
+            let waiting = if clients > 0 { format!(" (clients waiting: {clients})") } else { String::new() };
+            format!("{broker} sends more {work} than the cluster can serve{waiting}; {bottleneck}")
         });
         let shortages = self.reported(|report| report.load.shortages.clone()).into_iter();
         let memory = shortages.map(|(shortage, nodes)| self.shortage(&shortage, &nodes));
