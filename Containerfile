@@ -3,7 +3,7 @@
 FROM docker.io/library/rust:1-slim-bookworm AS build
 WORKDIR /src
 # Only what is compiled: after a change of documents, the program is taken from the cache.
-COPY Cargo.toml Cargo.lock ./
+COPY Cargo.toml Cargo.lock build.rs ./
 COPY .cargo .cargo
 COPY fuzz/Cargo.toml fuzz/
 COPY fuzz/src fuzz/src

@@ -20,8 +20,9 @@ CREDENTIALS_PER_CALL = 100
 class Dev:
     """A running `rookery dev` in a temporary directory. When `stack` closes, it stops and the directory is removed."""
 
-    def __init__(self, stack: contextlib.ExitStack, program: str | Path, nodes: int, *flags: str) -> None:
-        self.program = Path(program).resolve()
+    def __init__(self, stack: contextlib.ExitStack, program: str | Path, nodes: int, *flags: str, runner: Sequence[str] = ()) -> None:
+        """`runner`: a command that runs `rookery dev` and its nodes, such as a profiler."""
+        self.program, self.runner = Path(program).resolve(), runner
         self.folder = temporary_folder(stack)
         self.start("--nodes", str(nodes), *flags)
         stack.callback(self.stop)
@@ -29,7 +30,7 @@ class Dev:
     def start(self, *flags: str) -> None:
         """Returns when all nodes are ready."""
         command = [str(self.program), "dev", "--ports", "auto", "--output", "json", "--data-dir", str(self.folder), *flags]
-        self.process = subprocess.Popen(command, stdout=subprocess.PIPE)
+        self.process = subprocess.Popen([*self.runner, *command], stdout=subprocess.PIPE)
         assert self.process.stdout
         info = json.loads(self.process.stdout.readline() or sys.exit(f"{self.program} dev did not start"))
         self.nodes, self.ca = info["nodes"], info["ca"]
