@@ -14,6 +14,10 @@ use super::{BoxStream, Datagrams, Listener, Net};
 
 /// Connections that the kernel may hold for us between two turns of the accept loop.
 const BACKLOG: u32 = 1024;
+/// The most bytes that wait in the kernel to be sent. The rest waits in HTTP/2, where streams take turns. Otherwise a commit
+/// would wait behind megabytes of queued messages on their way to a distant node.
+#[cfg(target_os = "linux")]
+const UNSENT_BYTES: u32 = 128 << 10;
 
 /// The machine's sockets.
 #[derive(Clone, Copy, Debug, Default)]
@@ -48,6 +52,8 @@ fn tune(stream: &TcpStream) -> io::Result<()> {
     // A packet that is lost again and again is sent again after the same time, not after twice as long each: leases cannot wait
     // for that. Some containers have no such option, which is no reason to refuse the connection.
     let _ = rustix::net::sockopt::set_tcp_thin_linear_timeouts(stream, true);
+    #[cfg(target_os = "linux")]
+    let _ = socket2::SockRef::from(stream).set_tcp_notsent_lowat(UNSENT_BYTES);
     Ok(())
 }
 
@@ -86,5 +92,28 @@ impl Datagrams for UdpSocket {
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
         UdpSocket::local_addr(self)
+    }
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use futures_util::FutureExt;
+    use tokio::io::AsyncWriteExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_kernel_keeps_little_of_what_a_peer_does_not_take_yet() {
+        let listener = TokioNet.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
+        let caller = TokioNet.connect(&listener.local_addr().unwrap().to_string()).await.unwrap();
+        let (called, _) = listener.accept().await.unwrap();
+        for stream in &mut [caller, called] {
+            let mut taken = stream.write(&[0; 4096]).await.unwrap();
+            while let Some(written) = tokio::task::unconstrained(stream.write(&[0; 4096])).now_or_never() {
+                taken += written.unwrap();
+            }
+            // The rest is in the peer's receive buffer.
+            assert!(taken < 8 * UNSENT_BYTES as usize, "{taken}");
+        }
     }
 }
