@@ -1,6 +1,7 @@
 //! Long computations and waits for files on the control plane, whose runtime may have a single thread.
 
 use std::io;
+use std::time::Duration;
 
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::JoinHandle;
@@ -30,4 +31,14 @@ pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
 /// Those of `work`, or the runtime has ended.
 pub async fn blocking_io<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
     spawn_blocking(work).await.map_err(io::Error::other)?
+}
+
+/// Pauses work that was started with [`spawn_blocking`]. Returns false at once if that work runs as a task, because the
+/// pause would stop all others.
+pub fn pause(time: Duration) -> bool {
+    let has_thread = Handle::try_current().is_ok_and(|it| it.runtime_flavor() == RuntimeFlavor::MultiThread);
+    if has_thread {
+        std::thread::sleep(time);
+    }
+    has_thread
 }

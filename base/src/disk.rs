@@ -85,8 +85,14 @@ pub fn read_all(file: &dyn DiskFile) -> io::Result<Vec<u8>> {
 ///
 /// # Errors
 /// Those of the disk. The temporary file is removed then, because the disk may be full.
-pub fn replace(disk: &dyn Disk, file: &dyn DiskFile, temporary: &Path, path: &Path, parts: &[&[u8]]) -> io::Result<()> {
-    let written = parts.iter().try_for_each(|part| file.append(part)).and_then(|()| file.sync_data());
+pub fn replace<'a>(
+    disk: &dyn Disk,
+    file: &dyn DiskFile,
+    temporary: &Path,
+    path: &Path,
+    parts: impl IntoIterator<Item = &'a [u8]>,
+) -> io::Result<()> {
+    let written = parts.into_iter().try_for_each(|part| file.append(part)).and_then(|()| file.sync_data());
     written.and_then(|()| disk.rename(temporary, path)).inspect_err(|_| _ = disk.remove(temporary))?;
     disk.sync_dir(folder_of(path))
 }
@@ -103,5 +109,5 @@ pub fn write_atomic(path: &Path, content: &[u8]) -> io::Result<()> {
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(".new");
     let temporary = Path::new(&temporary);
-    replace(&SystemDisk, &*SystemDisk.create(temporary)?, temporary, path, &[content])
+    replace(&SystemDisk, &*SystemDisk.create(temporary)?, temporary, path, [content])
 }

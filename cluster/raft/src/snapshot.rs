@@ -100,7 +100,7 @@ impl SnapshotFile {
         let head = encode_head(self.group, meta, state.len());
         let tail = crc32c::crc32c_append(crc32c::crc32c(&head), state);
         let new = beside(&self.path);
-        replace(&*self.disk, &*self.disk.create(&new)?, &new, &self.path, &[&head, state, &tail.to_le_bytes()])?;
+        replace(&*self.disk, &*self.disk.create(&new)?, &new, &self.path, [&head[..], state, &tail.to_le_bytes()])?;
         *saved = meta.last_log_id;
         self.files().map_or(Ok(()), |files| files.saved(state))
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join;
 use parking_lot::Mutex;
-use rookery_base::blocking::blocking_io;
+use rookery_base::blocking::{blocking_io, pause};
 use rookery_base::clock::Moment;
 use rookery_base::consensus::{BoxFuture, SnapshotFiles};
 use rookery_base::ids::{GroupId, NodeId};
@@ -22,6 +22,8 @@ use super::{StoresConfig, copies};
 /// A merge writes messages once more, at the expense of new ones. So a saturated node postpones merges, until a shard has
 /// so many files to merge.
 pub(super) const MOST_UNMERGED_FILES: usize = 64;
+/// A saturated node pauses for so long between the pieces of a file. It is half the usual period of a CPU quota.
+const PIECE_PAUSE: Duration = Duration::from_millis(50);
 
 /// How often a store's files are looked after.
 #[derive(Clone, Copy, Debug)]
@@ -269,7 +271,9 @@ struct Left {
 impl SnapshotFiles for ShardFiles {
     fn flush(&self, snapshot: Option<&[u8]>) -> io::Result<()> {
         let _turn = self.node.flushing.lock();
-        self.store.flush(snapshot.map(self.node.config.retention_of).transpose()?.as_ref())
+        let retention = snapshot.map(self.node.config.retention_of).transpose()?;
+        let pause = || self.node.config.is_saturated.load(Ordering::Relaxed) && pause(PIECE_PAUSE);
+        self.store.flush_with_pauses(retention.as_ref(), pause)
     }
 
     fn saved(&self, snapshot: &[u8]) -> io::Result<()> {

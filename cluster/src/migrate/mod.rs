@@ -74,7 +74,7 @@ impl Saving {
         let finish = || {
             let mut end = Vec::new();
             put_end(&mut end, sessions);
-            disk::replace(&*self.disk, &*self.file, &fresh, &self.data.join(NAME), &[&end])
+            disk::replace(&*self.disk, &*self.file, &fresh, &self.data.join(NAME), [&end[..]])
         };
         let result = match failed {
             Some(error) => Err(error),

@@ -127,7 +127,7 @@ impl Files {
         let partial = self.folder.join(format!("{}.partial", ingest.id));
         let plan = encode_record(ingest);
         let (file, path) = (self.disk.create(&partial)?, self.plan_path(ingest.id, ingest.modified_on));
-        disk::replace(&*self.disk, &*file, &partial, &path, &[&plan])
+        disk::replace(&*self.disk, &*file, &partial, &path, [&plan[..]])
     }
 
     pub fn read_plan(&self, id: IngestId, revision: UnixMillis) -> io::Result<Ingest> {

@@ -78,7 +78,7 @@ fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     create(folder)?;
     // Always the same name, so that the next try replaces what a crash has left.
     let partial = folder.join(format!(".{}.partial", name.display()));
-    replace(&SystemDisk, &File::create(&partial)?, &partial, path, &[bytes])
+    replace(&SystemDisk, &File::create(&partial)?, &partial, path, [bytes])
 }
 
 /// Creates a folder and its parents durably.

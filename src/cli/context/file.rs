@@ -134,7 +134,7 @@ impl Contexts {
         let new = folder.join(format!(".contexts.toml.{}", std::process::id()));
         let _ = fs::remove_file(&new);
         let out = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&new)?;
-        replace(&SystemDisk, &out, &new, file, &[HEAD.as_bytes(), text.as_bytes()])
+        replace(&SystemDisk, &out, &new, file, [HEAD.as_bytes(), text.as_bytes()])
     }
 
     /// The names, for an error.

@@ -30,7 +30,7 @@ impl TwoSlots {
         let fresh = path.with_extension("new");
         let file = disk.create(&fresh)?;
         content.resize(SLOT * 2, 0);
-        disk::replace(disk, &*file, &fresh, path, &[&content])?;
+        disk::replace(disk, &*file, &fresh, path, [&content[..]])?;
         Ok(TwoSlots(file))
     }
 

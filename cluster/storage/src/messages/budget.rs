@@ -68,6 +68,17 @@ impl Share {
         before
     }
 
+    /// Whether the shard alone frees its memory, and no shard is about to wait for that.
+    pub(super) fn has_time(&self) -> bool {
+        let is_alone = self.is_freeing && self.budget.freeing.load(Ordering::Relaxed) == 1;
+        is_alone && self.used <= SHARD_BYTES / 4 * 3 && self.budget.used() <= self.budget.bytes + self.budget.bytes / 2
+    }
+
+    /// Bytes that all shards use.
+    pub(super) fn used_by_all(&self) -> usize {
+        self.budget.used()
+    }
+
     /// Whether the shard must write a file before it applies more.
     pub(super) fn is_full(&self) -> bool {
         self.exceeds(SHARD_BYTES, 2 * self.budget.bytes)
@@ -117,5 +128,19 @@ mod tests {
         second.set(70);
         drop(first);
         assert!(second.is_large(), "the first one has left");
+    }
+
+    #[test]
+    fn a_shard_hurries_if_another_one_waits_or_it_is_nearly_full() {
+        let budget = Budget::new(1 << 30);
+        let [mut first, mut second] = [(); 2].map(|()| Share::new(budget.clone()));
+        first.set(SHARD_BYTES / 2 + 1);
+        first.set_freeing(true);
+        assert!(first.has_time());
+        second.set_freeing(true);
+        assert!(!first.has_time());
+        drop(second);
+        first.set(SHARD_BYTES - 1);
+        assert!(!first.has_time());
     }
 }

@@ -1,6 +1,7 @@
 //! The messages of one replica of a shard, in memory and in files. Methods that use the disk say that they block.
 
 mod folder;
+mod pieces;
 mod pin;
 mod read;
 mod read_ahead;
@@ -20,12 +21,13 @@ use rookery_base::ids::GroupId;
 use tokio::sync::Notify;
 
 use self::folder::{File, Folder};
+use self::pieces::Pieces;
 pub use self::pin::StorePin;
 use self::pin::kept_with;
 pub use self::read::{Amount, CopyCursor, QueueReader, ReadError};
 use super::budget::{Budget, Share};
 use super::changes::Changes;
-use super::file::keys_of;
+use super::file::{Directory, keys_of};
 use super::keys::{Key, Keys, Retention};
 use super::recent::Recent;
 
@@ -152,6 +154,15 @@ impl MessageStore {
     /// # Errors
     /// Those of the disk. The messages stay in memory.
     pub fn flush(&self, snapshot: Option<&Retention>) -> io::Result<()> {
+        self.flush_with_pauses(snapshot, || false)
+    }
+
+    /// As [`Self::flush`], but while no shard has to wait for it, it calls `pause` before each piece of the file. If that
+    /// returns false, the rest is written at once.
+    ///
+    /// # Errors
+    /// Those of the disk. The messages stay in memory.
+    pub fn flush_with_pauses(&self, snapshot: Option<&Retention>, mut pause: impl FnMut() -> bool) -> io::Result<()> {
         let _flushing = self.flushing.lock();
         let (sealed, saved, pins) = {
             let state = &mut *self.state.lock();
@@ -159,8 +170,9 @@ impl MessageStore {
         };
         let kept = kept_with(snapshot.unwrap_or(&saved), &pins);
         for recent in sealed {
-            let content = recent.to_file(self.group, &kept);
-            content.map_or(Ok(()), |content| self.add_file(&content))?;
+            if let Some(content) = recent.to_file(self.group, &kept) {
+                self.add_file_in(&content, Pieces::new(self, &content, &mut pause))?;
+            }
             let mut state = self.state.lock();
             state.sealed.remove(0);
             state.changes.flushed(recent.bytes());
@@ -213,7 +225,11 @@ impl MessageStore {
     }
 
     fn add_file(&self, content: &Bytes) -> io::Result<()> {
-        self.folder
-            .write(content, |file| _ = Arc::make_mut(&mut self.state.lock().files).insert(file.number, file.into()))
+        self.add_file_in(content, [&content[..]])
+    }
+
+    fn add_file_in<'a>(&self, content: &Bytes, pieces: impl IntoIterator<Item = &'a [u8]>) -> io::Result<()> {
+        let add = |file: File| _ = Arc::make_mut(&mut self.state.lock().files).insert(file.number, file.into());
+        self.folder.write(Directory::of(self.group, content)?, pieces, add)
     }
 }

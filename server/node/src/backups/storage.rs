@@ -219,7 +219,7 @@ impl Write for LocalFile {
 impl NewFile for LocalFile {
     fn commit(mut self: Box<Self>) -> io::Result<u64> {
         self.out.flush()?;
-        replace(&SystemDisk, self.out.get_ref(), &self.incomplete, &self.path, &[])?;
+        replace(&SystemDisk, self.out.get_ref(), &self.incomplete, &self.path, [])?;
         Ok(self.out.get_ref().metadata()?.len())
     }
 }

@@ -387,7 +387,7 @@ fn create(
     let path = segment_path(dir, header.segment);
     let unfinished = path.with_extension("seg.new");
     let file = disk.create(&unfinished)?;
-    disk::replace(disk, &*file, &unfinished, &path, &[&bytes])?;
+    disk::replace(disk, &*file, &unfinished, &path, [&bytes[..]])?;
     Ok((file, bytes.len() as u64))
 }
 

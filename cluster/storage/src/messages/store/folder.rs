@@ -110,8 +110,12 @@ impl Folder {
     }
 
     /// Writes a durable file. Calls `written` before the next file gets its number, so files appear in their order.
-    pub(super) fn write(&self, content: &Bytes, written: impl FnOnce(File)) -> io::Result<()> {
-        let directory = Directory::of(self.group, content)?;
+    pub(super) fn write<'a>(
+        &self,
+        directory: Directory,
+        pieces: impl IntoIterator<Item = &'a [u8]>,
+        written: impl FnOnce(File),
+    ) -> io::Result<()> {
         let mut last = self.change()?;
         let number = last.unwrap_or(0) + 1;
         if number == 1 {
@@ -120,7 +124,7 @@ impl Folder {
         }
         *last = Some(number);
         let new = self.path(number, NEW);
-        replace(&*self.disk, &*self.disk.create(&new)?, &new, &self.path(number, INTACT), &[content])?;
+        replace(&*self.disk, &*self.disk.create(&new)?, &new, &self.path(number, INTACT), pieces)?;
         written(File { number, directory });
         Ok(())
     }

@@ -500,3 +500,34 @@ fn pinned_messages_stay_until_their_pin_is_dropped() {
     free_space(&store).unwrap();
     assert_eq!(store.on_disk(), (0, 0));
 }
+
+/// Flushes 4 MiB on a node with a budget of `budget_kib`, while `arriving_kib` come to another shard in each pause.
+/// Returns the number of pauses.
+fn pauses_of_a_flush(budget_kib: usize, arriving_kib: usize) -> usize {
+    let (disk, budget) = (MemDisk::new(1), Budget::new(budget_kib << 10));
+    let open = |group| MessageStore::open(Arc::new(disk.clone()), Path::new(DIR), GroupId(group), budget.clone());
+    let [(store, mut model), (other, mut its_model)] = [3, 4].map(|group| (open(group).unwrap(), Model::default()));
+    (0..4).for_each(|_| model.publish(&store, [1], 1 << 20));
+    let mut pauses = 0;
+    let pause = || {
+        pauses += 1;
+        (0..arriving_kib / 128).for_each(|_| its_model.publish(&other, [1], 128 << 10));
+        true
+    };
+    store.flush_with_pauses(None, pause).unwrap();
+    assert!(model.is_in(&open(3).unwrap()));
+    pauses
+}
+
+#[test]
+fn a_file_is_written_in_pieces_that_outrun_new_messages() {
+    assert_eq!(pauses_of_a_flush(4000, 0), (4 << 20) / pieces::LEAST_PIECE_BYTES);
+    assert_eq!(pauses_of_a_flush(4000, 512), 4);
+}
+
+#[test]
+fn a_flush_pauses_only_while_it_frees_memory_that_is_not_short() {
+    assert_eq!(pauses_of_a_flush(8000, 0), 0, "within the budget");
+    assert_eq!(pauses_of_a_flush(2000, 0), 0, "far beyond it");
+    assert_eq!(pauses_of_a_flush(3000, 256), 2, "far beyond it after two pauses");
+}

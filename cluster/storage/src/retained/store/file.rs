@@ -102,7 +102,7 @@ impl NewFile {
     }
 
     pub fn finish(self) -> io::Result<Appender> {
-        disk::replace(&*self.disk, &*self.to.file, &self.temporary, &self.path, &[])?;
+        disk::replace(&*self.disk, &*self.to.file, &self.temporary, &self.path, [])?;
         Ok(self.to.clone())
     }
 }

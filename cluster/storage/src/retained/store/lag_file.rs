@@ -40,5 +40,5 @@ pub(super) fn write(folder: &Folder, lag: Lag) -> io::Result<()> {
     let path = folder.dir.join(NAME);
     let temporary = path.with_extension("new");
     let file = folder.disk.create(&temporary)?;
-    disk::replace(&*folder.disk, &*file, &temporary, &path, &[&encode(lag)])
+    disk::replace(&*folder.disk, &*file, &temporary, &path, [&encode(lag)[..]])
 }

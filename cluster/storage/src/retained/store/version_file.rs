@@ -54,5 +54,5 @@ pub(super) fn write(folder: &Folder, versions: &Versions) -> io::Result<()> {
     let path = folder.dir.join(NAME);
     let temporary = path.with_extension("new");
     let file = folder.disk.create(&temporary)?;
-    disk::replace(&*folder.disk, &*file, &temporary, &path, &[&encode(versions)])
+    disk::replace(&*folder.disk, &*file, &temporary, &path, [&encode(versions)[..]])
 }

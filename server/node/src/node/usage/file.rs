@@ -32,7 +32,13 @@ impl UsageFile {
     pub(super) fn write(&self, batches: &[Batch]) -> io::Result<()> {
         if !batches.is_empty() {
             let temporary = self.path.with_extension("tmp");
-            replace(&*self.disk, &*self.disk.create(&temporary)?, &temporary, &self.path, &[&encode_record(&batches)])
+            replace(
+                &*self.disk,
+                &*self.disk.create(&temporary)?,
+                &temporary,
+                &self.path,
+                [&encode_record(&batches)[..]],
+            )
         } else if self.disk.exists(&self.path)? {
             self.disk.remove(&self.path)
         } else {
