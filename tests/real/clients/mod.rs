@@ -49,7 +49,7 @@ const fn library(name: &'static str, title: &'static str, version: &'static str,
 }
 
 pub const LIBRARIES: &[Library] = &[
-    library("mqttjs", "MQTT.js", "5.16.0", Language::JavaScript),
+    library("mqttjs", "MQTT.js", "5.17.0", Language::JavaScript),
     library("u8mqtt", "u8-mqtt", "0.6.7", Language::JavaScript),
     library("paho", "paho-mqtt (Python)", "2.1.0", Language::Python),
     library("gmqtt", "gmqtt", "0.8.0", Language::Python),
