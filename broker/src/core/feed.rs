@@ -13,12 +13,13 @@ use rookery_shard::worker_api::{FeedOrder, Holder, QueueState, Reader, Refusals,
 use rookery_shard::{Addressed, Progress, RETAIN_AS_PUBLISHED, Receivers};
 
 use super::clients::Client;
+use super::gates::GateId;
 use super::keys::RouteIndex;
 use super::room::WaitList;
 use super::routes::{Routes, Waiter};
 use super::{ConnKey, Core, Effect};
 use crate::mqtt::codec::{QoS, ReasonCode};
-use crate::mqtt::session::{LARGE_BYTES, Marks, Message, Pause};
+use crate::mqtt::session::{CreditTerms, LARGE_BYTES, Marks, Message, Pause};
 
 /// How often a worker tells the shards what its clients have acknowledged, unless a feed cannot wait. After a crash,
 /// the QoS 1 messages of this time come again.
@@ -316,8 +317,8 @@ impl Core {
     }
 
     /// Sends the credit and the reports that cannot wait.
-    pub(super) fn flush_feeds(&mut self, out: &mut Vec<Effect>) {
-        std::mem::take(&mut self.feeds.due).into_iter().for_each(|key| self.tell_shard(key, false, out));
+    pub(super) fn flush_feeds(&mut self, now: Moment, out: &mut Vec<Effect>) {
+        std::mem::take(&mut self.feeds.due).into_iter().for_each(|key| self.tell_shard(now, key, false, out));
     }
 
     /// Once a second, sends the reports that could wait. Sending them together saves commits.
@@ -326,22 +327,23 @@ impl Core {
         self.resume_feeds(out);
         if now >= self.feeds.next_report {
             self.feeds.next_report = now.next(REPORT_EVERY);
-            std::mem::take(&mut self.feeds.unreported).into_iter().for_each(|key| self.tell_shard(key, true, out));
+            std::mem::take(&mut self.feeds.unreported).into_iter().for_each(|key| self.tell_shard(now, key, true, out));
         }
     }
 
-    fn tell_shard(&mut self, key: ConnKey, timed: bool, out: &mut Vec<Effect>) {
+    fn tell_shard(&mut self, now: Moment, key: ConnKey, timed: bool, out: &mut Vec<Effect>) {
         self.settle_jobs(key, out);
         let is_behind = self.is_behind(key);
         let Some(client) = self.clients.active(key) else { return };
         let (nonce, epoch) = (client.nonce(), client.epoch());
         let is_limited = self.tenants[client.tenant()].memory_limit().is_some();
+        let terms = CreditTerms { now, target: self.gates.target(GateId::Shards), is_limited };
         let timed = timed || reports_early(client);
         while let Some(progress) = client.session_mut().take_report(timed) {
             out.push(Effect::Progress { nonce, epoch, progress: progress.into() });
         }
         let Some(feed) = client.session_mut().feed_mut() else { return };
-        if !is_behind && let Some(more) = feed.resume(Pause::Client).or_else(|| feed.take_credit(is_limited)) {
+        if !is_behind && let Some(more) = feed.resume(Pause::Client).or_else(|| feed.take_credit(terms)) {
             out.extend(order(client, more));
         }
     }

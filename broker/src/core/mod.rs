@@ -373,7 +373,7 @@ impl Core {
         }
         self.ingests.flush(out);
         self.slow_subscribers.flush(out);
-        self.flush_feeds(out);
+        self.flush_feeds(now, out);
         self.flush_routes(now, out);
         self.flush_store(now, out);
         self.give_turns(now, out);

@@ -331,6 +331,11 @@ impl Gates {
         self.all.is_empty() && self.disconnects.is_empty()
     }
 
+    /// The delay that the gate aims at.
+    pub fn target(&self, gate: GateId) -> Duration {
+        self.targets.of(gate)
+    }
+
     /// Sets the targets for the gates that open from now on.
     pub fn set_targets(&mut self, targets: Targets) {
         self.targets = targets;

@@ -4,6 +4,8 @@
 //! The packet identifier of a message follows from its position, so every connection gives it the same one. An
 //! identifier is used again only when the shard has committed the end of its last use.
 
+mod credit;
+
 use std::collections::{BTreeSet, VecDeque};
 
 use rookery_base::clock::{Moment, UnixMillis};
@@ -12,14 +14,13 @@ use rookery_shard::worker_api::{FeedOrder, OpenPublishes, QueueState};
 use rookery_shard::{Progress, SEND_WINDOW, SERVED_SLACK, Stop};
 use rookery_storage::messages::Positions;
 
+use self::credit::Credit;
+pub use self::credit::CreditTerms;
 use super::message::Kept;
 use super::unacknowledged::{Stage, Unacknowledged};
 use super::{Handshakes, StoredCopies};
 use crate::mqtt::codec::{PacketId, QoS};
 
-/// The credit of a new connection, bytes. It grows up to [`MOST_CREDIT`] while the client takes all that arrives.
-const FIRST_CREDIT: u64 = 16 << 10;
-const MOST_CREDIT: u64 = 1 << 20;
 /// Most steps in a report, so that it fits into a command even if no two positions are adjacent. So many steps do not wait
 /// for the timed report, and neither do messages with [`REPORT_BYTES`].
 const REPORT_STEPS: usize = 1000;
@@ -42,9 +43,7 @@ pub struct Feed {
     /// Messages that have arrived and are not sent, and the credit that they take.
     arrived: VecDeque<Arrived>,
     arrived_cost: u64,
-    /// Its credit when nothing has arrived, and the part of that which the leader must be given back.
-    credit: u64,
-    freed: u64,
+    credit: Credit,
     /// How many of its messages are [`Unacknowledged`].
     in_flight: usize,
     /// The positions and bytes of the birth messages that were sent after one of those. [`SEND_WINDOW`] bounds them.
@@ -135,8 +134,7 @@ impl Feed {
             shard,
             arrived: VecDeque::new(),
             arrived_cost: 0,
-            credit: FIRST_CREDIT,
-            freed: 0,
+            credit: Credit::default(),
             in_flight: releasing.count() as usize,
             births: VecDeque::new(),
             stuck_since: None,
@@ -193,7 +191,7 @@ impl Feed {
     /// The first order to the shard's leader.
     pub fn open(&mut self) -> FeedOrder {
         let wants = if self.wants.ranges().len() > 1 { self.wants.clone() } else { std::mem::take(&mut self.wants) };
-        FeedOrder::Open { wants, credit: self.credit as i64 }
+        FeedOrder::Open { wants, credit: self.credit.size() as i64 }
     }
 
     /// Whether the messages from position `first` on are the next ones. They are not if they were on their way at a rewind.
@@ -216,14 +214,16 @@ impl Feed {
     /// Asks again for the messages that were put back, if the feed has this `pause`.
     pub fn resume(&mut self, pause: Pause) -> Option<FeedOrder> {
         self.pause.take_if(|own| *own == pause)?;
-        self.credit = FIRST_CREDIT;
-        self.freed = 0;
-        Some(FeedOrder::Open { wants: self.wants.clone(), credit: self.credit as i64 - self.arrived_cost as i64 })
+        self.credit = Credit::default();
+        Some(FeedOrder::Open {
+            wants: self.wants.clone(),
+            credit: self.credit.size() as i64 - self.arrived_cost as i64,
+        })
     }
 
     /// Whether [`Feed::take_credit`], [`Feed::resume`] or [`Session::take_report`](super::Session::take_report) has something that cannot wait.
     pub fn is_due(&self) -> bool {
-        self.freed >= self.credit / 2 || self.must_report() || self.pause == Some(Pause::Client)
+        self.credit.is_due() || self.must_report() || self.pause == Some(Pause::Client)
     }
 
     /// Whether the shard has yet to be told of anything.
@@ -231,18 +231,12 @@ impl Feed {
         !self.steps.is_empty()
     }
 
-    /// More credit for the leader, once half of it is used up. `is_limited`: the broker has no memory to spare.
-    pub fn take_credit(&mut self, is_limited: bool) -> Option<FeedOrder> {
-        if self.freed < self.credit / 2 || self.pause.is_some() {
+    /// More credit for the leader, if that is due.
+    pub fn take_credit(&mut self, terms: CreditTerms) -> Option<FeedOrder> {
+        if !self.credit.is_due() || self.pause.is_some() {
             return None;
         }
-        let (before, freed) = (self.credit, std::mem::take(&mut self.freed));
-        if is_limited {
-            self.credit = FIRST_CREDIT.max(before.saturating_sub(freed));
-        } else if self.arrived.is_empty() {
-            self.credit = MOST_CREDIT.min(4 * before);
-        }
-        let more = u32::try_from(freed + self.credit - before).unwrap_or(u32::MAX);
+        let more = u32::try_from(self.credit.renew(terms, self.arrived.is_empty())).unwrap_or(u32::MAX);
         (more > 0).then_some(FeedOrder::Credit(more))
     }
 
@@ -360,7 +354,8 @@ impl Feed {
             self.committed = message.position;
         }
         self.arrived_cost -= u64::from(message.cost);
-        (self.freed, self.next) = (self.freed + u64::from(message.cost), message.position + 1);
+        self.credit.free(message.cost.into());
+        self.next = message.position + 1;
         let dup = message.position < self.maybe_sent_before;
         Some((message, dup))
     }

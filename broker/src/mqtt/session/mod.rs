@@ -40,7 +40,7 @@ pub use content::{Dequeued, Marks};
 pub use copies::StoredCopies;
 pub use deliver::{Capacity, Delivery, Dropped};
 pub use deliver_queued::{FedTerms, Reading};
-pub use feed::{Feed, Pause};
+pub use feed::{CreditTerms, Feed, Pause};
 pub use group::GroupDelivery;
 pub use handshakes::{Handshakes, Remembering};
 pub use internal::{CLAIM, LINK, POSITION};

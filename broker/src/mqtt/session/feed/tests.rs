@@ -187,22 +187,14 @@ fn credit_returns_and_grows_only_as_messages_are_sent() {
     let mut client = Client::new(QueueState::default());
     client.arrive(0..1024, QoS::AtLeastOnce, &[]);
     let cost = Stretch::cost_of(&[0; 6]);
-    assert_eq!(client.feed().take_credit(false), Some(FeedOrder::Credit((1024 * cost + 3 * FIRST_CREDIT) as u32)));
+    let terms = CreditTerms { now: NOW, target: std::time::Duration::from_millis(250), is_limited: false };
+    assert_eq!(client.feed().take_credit(terms), Some(FeedOrder::Credit((1024 * cost + credit::FIRST) as u32)));
     client.arrive(1024..3000, QoS::AtLeastOnce, &[]);
     assert_eq!(
-        (client.feed().take_credit(false), client.session.queued()),
+        (client.feed().take_credit(terms), client.session.queued()),
         (None, 1976),
         "the client's window is full"
     );
-}
-
-#[test]
-fn credit_shrinks_while_the_broker_lacks_memory() {
-    let mut client = Client::new(QueueState::default());
-    client.feed().credit = 3 * FIRST_CREDIT;
-    client.arrive(0..1024, QoS::AtLeastOnce, &[]);
-    let more = 1024 * Stretch::cost_of(&[0; 6]) - 2 * FIRST_CREDIT;
-    assert_eq!(client.feed().take_credit(true), Some(FeedOrder::Credit(more as u32)));
 }
 
 #[test]
