@@ -203,13 +203,25 @@ impl Experiment<'_> {
         };
         let running = flooders.iter_mut().zip(connections).map(|(flooder, first)| flooder.run(first, &demand));
         let usual = with_clients(running, ramp).await?;
-        self.recover(usual).await?;
-        if request != Request::Subscribe {
-            let owed = |flooders: &[Flooder<'_>]| flooders.iter().map(|flooder| flooder.owed.len()).sum();
-            let acknowledged = owed(&flooders);
-            let _ = timeout(AUDIT_TIMEOUT, join_all(flooders.iter_mut().map(Flooder::audit))).await;
-            (self.record)(Measurement::Audit { acknowledged, missing: owed(&flooders) });
+        if request == Request::Subscribe {
+            return self.recover(usual).await;
         }
+        self.measure_recovery(usual).await;
+        self.audit(&mut flooders).await
+    }
+
+    /// All backlogs are read at once, which is a load too. So the throttle stays for as long as under the highest load.
+    async fn audit(&self, flooders: &mut [Flooder<'_>]) -> Result<()> {
+        let owed = |flooders: &[Flooder<'_>]| flooders.iter().map(|flooder| flooder.owed.len()).sum();
+        let acknowledged = owed(flooders);
+        let mut reading = join_all(flooders.iter_mut().map(Flooder::audit));
+        let is_done = timeout(self.hold, &mut reading).await.is_ok();
+        self.release()?;
+        if !is_done {
+            let _ = timeout(AUDIT_TIMEOUT, &mut reading).await;
+        }
+        drop(reading);
+        (self.record)(Measurement::Audit { acknowledged, missing: owed(flooders) });
         Ok(())
     }
 }

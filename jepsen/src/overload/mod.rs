@@ -169,6 +169,11 @@ impl Experiment<'_> {
 
     /// Measures how soon the latency is as usual, and then lifts the throttle.
     async fn recover(&self, usual: Duration) -> Result<()> {
+        self.measure_recovery(usual).await;
+        self.release()
+    }
+
+    async fn measure_recovery(&self, usual: Duration) {
         let began = now();
         let mut took = Duration::ZERO;
         let mut good = 0;
@@ -183,7 +188,6 @@ impl Experiment<'_> {
             }
         }
         (self.record)(Measurement::Recovery { took: took.as_micros() as Time, gave_up: good < SAMPLES });
-        self.release()
     }
 }
 
