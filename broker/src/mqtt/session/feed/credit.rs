@@ -1,7 +1,7 @@
 //! How many bytes the shard's leader may send to one feed.
 //!
-//! Messages on their way share threads and connections with all brokers' commits. So the credit follows what the feed
-//! gets in one target delay, which keeps the queues on that way short.
+//! Messages on their way share threads and connections with all brokers' commits. To keep commits from waiting behind
+//! them, a feed's credit shrinks when its messages take longer than the target delay.
 
 use std::mem;
 use std::time::Duration;
