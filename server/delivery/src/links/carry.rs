@@ -11,7 +11,7 @@ use rookery_base::limits::MAX_PACKET_BYTES;
 use rookery_broker::mqtt::codec::Publish;
 use rookery_edge::client::{ClientError, Duplex, Frame};
 use rookery_metadata::Side;
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::dial::Opened;
 use super::splice::{End, History, Letter, Outputs, Receipt, Splice};
@@ -27,6 +27,8 @@ const WAITING_LETTER_BYTES: usize = 1 << 20;
 /// Packets of one broker that are handled before anything else gets a turn.
 const TURN_PACKETS: usize = 1024;
 const TICK: Duration = Duration::from_secs(1);
+/// How long the link's own broker may take to read the last acknowledgements of a connection.
+const CLOSE_WITHIN: Duration = Duration::from_secs(5);
 
 /// What a pair of connections needs from the link's runner.
 pub trait Owner: Sync {
@@ -82,6 +84,10 @@ pub async fn carry(
     .await;
     pair.splice.end(&end);
     pair.finish_letters(owner).await;
+    // A broker that has not read an acknowledgement sends the message again, and with QoS 1 it then arrives twice.
+    let [local, remote] = pair.connections;
+    drop(remote);
+    let _ = timeout(CLOSE_WITHIN, local.close()).await;
     end
 }
 

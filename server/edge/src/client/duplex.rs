@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::{Buf as _, BytesMut};
 use rookery_broker::mqtt::codec::{MOST_HEADER, Packet, packet_len, split};
-use tokio::io::AsyncReadExt as _;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::{Sleep, sleep};
 
 use super::ClientError;
@@ -74,6 +74,18 @@ impl Duplex {
             self.silence.wrote(written);
         }
         stream.as_mut().poll_flush(cx).map_err(ClientError::lost)
+    }
+
+    /// Writes the rest, and waits until the server has read it all and closes too. Discards what the server sends.
+    pub async fn close(self) -> Result<(), ClientError> {
+        let Connection { stream, output, .. } = self.connection;
+        let (mut reader, mut writer) = tokio::io::split(stream);
+        let write = async {
+            writer.write_all(&output).await?;
+            writer.shutdown().await
+        };
+        let discard = async { tokio::io::copy(&mut reader, &mut tokio::io::sink()).await };
+        tokio::try_join!(write, discard).map(drop).map_err(ClientError::lost)
     }
 
     /// The next packet.

@@ -92,7 +92,12 @@ impl Mock {
                 let packet = decode(version, Sender::Client, frame.first_byte, frame.body(&bytes)).expect("is valid");
                 version = Some(Version::V5);
                 let mut output = BytesMut::new();
-                for answer in self.answers(packet)? {
+                let Some(answers) = self.answers(packet) else {
+                    // A reset could discard acknowledgements, and the link would rightly repeat those messages.
+                    stream.shutdown().await.ok()?;
+                    return tokio::io::copy(&mut stream, &mut tokio::io::sink()).await.ok().map(drop);
+                };
+                for answer in answers {
                     encode(&answer, Version::V5, &mut output).expect("is valid");
                 }
                 stream.write_all(&output).await.ok()?;
@@ -163,13 +168,17 @@ async fn works_with(service: Service, options: &str, failures: u32) {
     assert!(made["granted_qos"] == 1 && made["warnings"].to_string().contains("3600 s"), "{made}");
     gets(&mut reader, "site/down", 0..1).await;
 
-    mock.failures.store(failures, Ordering::Relaxed);
+    // With a backlog, the mock acknowledges some messages just before it closes. These must not come again.
+    cli(&cluster, "link pause cloud").await;
+    shows(&cluster, "cloud", "state", "paused").await;
     let mut writer = connect(&cluster, 1, &credentials(&cluster)[1]).await;
     publish(&mut writer, "site/first", 0..1).await;
     publish(&mut writer, "site/up", 0..1).await;
     publish(&mut writer, "site/forbidden", 0..1).await;
     writer.publish("site/large", vec![0; 600 << 10], QoS::AtLeastOnce, false).await.expect("is taken");
     publish(&mut writer, "site/up", 1..50).await;
+    mock.failures.store(failures, Ordering::Relaxed);
+    cli(&cluster, "link resume cloud").await;
     until("all have arrived", async || mock.received.lock().len() > 50).await.expect("in time");
     let sent = ["site/first 0".to_owned()].into_iter().chain((0..50).map(|number| format!("site/up {number}")));
     assert_eq!(*mock.received.lock(), Vec::from_iter(sent));
