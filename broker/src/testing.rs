@@ -116,6 +116,7 @@ impl View for TestView {
 pub struct OneShard {
     unix_millis: AtomicU64,
     has_old_nodes: AtomicBool,
+    round_trip_ms: AtomicU64,
 }
 
 impl OneShard {
@@ -144,6 +145,10 @@ impl Sharding for OneShard {
 
     fn level(&self) -> Level {
         if self.has_old_nodes.load(Ordering::Relaxed) { Level::QUEUES_IN_USE } else { Level::LATEST }
+    }
+
+    fn round_trip(&self, _: GroupId) -> Duration {
+        Duration::from_millis(self.round_trip_ms.load(Ordering::Relaxed))
     }
 }
 
@@ -198,6 +203,11 @@ impl Rig {
     /// From now on, the worker sees the level of a cluster that has nodes of 0.2.0.
     pub fn add_old_nodes(&mut self) {
         self.sharding.has_old_nodes.store(true, Ordering::Relaxed);
+    }
+
+    /// From now on, the worker takes the shard's leader to be so far away.
+    pub fn move_leader(&mut self, round_trip: Duration) {
+        self.sharding.round_trip_ms.store(round_trip.as_millis() as u64, Ordering::Relaxed);
     }
 
     /// Gives the core an input, and returns its effects.

@@ -1,6 +1,8 @@
 //! Sessions whose queues are in their shards ([why](../../../docs/internals/feeds.md)). Messages of QoS 1 and 2 reach
 //! such a session only through its shard, and this worker keeps nothing of it once its connection has ended.
 
+mod readers;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,8 +14,8 @@ use rookery_base::limits::PUBLISH_TIMEOUT;
 use rookery_shard::worker_api::{FeedOrder, Holder, QueueState, Reader, Refusals, Sharding, Stretch};
 use rookery_shard::{Addressed, Progress, RETAIN_AS_PUBLISHED, Receivers};
 
+use self::readers::Readers;
 use super::clients::Client;
-use super::gates::GateId;
 use super::keys::RouteIndex;
 use super::room::WaitList;
 use super::routes::{Routes, Waiter};
@@ -47,6 +49,7 @@ pub(super) struct Feeds {
     refusals: Arc<Refusals>,
     /// The feeds with [`Pause::Room`].
     without_room: WaitList,
+    readers: Readers,
 }
 
 impl Feeds {
@@ -63,6 +66,7 @@ impl Feeds {
             began: None,
             refusals: Arc::default(),
             without_room: WaitList::default(),
+            readers: Readers::default(),
         }
     }
 
@@ -327,6 +331,7 @@ impl Core {
         self.resume_feeds(out);
         if now >= self.feeds.next_report {
             self.feeds.next_report = now.next(REPORT_EVERY);
+            self.feeds.readers.tick();
             std::mem::take(&mut self.feeds.unreported).into_iter().for_each(|key| self.tell_shard(now, key, true, out));
         }
     }
@@ -335,14 +340,20 @@ impl Core {
         self.settle_jobs(key, out);
         let is_behind = self.is_behind(key);
         let Some(client) = self.clients.active(key) else { return };
-        let (nonce, epoch) = (client.nonce(), client.epoch());
+        let (nonce, epoch, broker) = (client.nonce(), client.epoch(), client.broker());
         let is_limited = self.tenants[client.tenant()].memory_limit().is_some();
-        let terms = CreditTerms { now, target: self.gates.target(GateId::Shards), is_limited };
         let timed = timed || reports_early(client);
         while let Some(progress) = client.session_mut().take_report(timed) {
             out.push(Effect::Progress { nonce, epoch, progress: progress.into() });
         }
         let Some(feed) = client.session_mut().feed_mut() else { return };
+        let shard = feed.shard();
+        let terms = || CreditTerms {
+            now,
+            target: self.gates.feed_target(self.feeds.sharding.round_trip(shard)),
+            floor: self.feeds.readers.floor_of(broker, key),
+            is_limited,
+        };
         if !is_behind && let Some(more) = feed.resume(Pause::Client).or_else(|| feed.take_credit(terms)) {
             out.extend(order(client, more));
         }

@@ -32,6 +32,7 @@ mod wire;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::{OptionFuture, join_all};
 use parking_lot::Mutex;
@@ -354,6 +355,12 @@ impl Sharding for Feeds {
 
     fn level(&self) -> Level {
         self.0.config.meta.level()
+    }
+
+    fn round_trip(&self, shard: GroupId) -> Duration {
+        let FeedsConfig { consensus, peers, .. } = &*self.0.config;
+        let distance = consensus.status(shard).leader.and_then(|leader| peers.distance(leader));
+        distance.map_or(Duration::ZERO, |it| it.least)
     }
 }
 

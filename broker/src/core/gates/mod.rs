@@ -331,9 +331,10 @@ impl Gates {
         self.all.is_empty() && self.disconnects.is_empty()
     }
 
-    /// The delay that the gate aims at.
-    pub fn target(&self, gate: GateId) -> Duration {
-        self.targets.of(gate)
+    /// How long the messages for a feed's credit may take from a leader at this distance. A feed may be two credits ahead
+    /// of the commits, so these may then take the whole delay.
+    pub fn feed_target(&self, round_trip: Duration) -> Duration {
+        (self.targets.delay / 2).max(round_trip + round_trip / 4)
     }
 
     /// Sets the targets for the gates that open from now on.

@@ -26,6 +26,10 @@ impl Sharding for TwoShards {
     fn time(&self) -> Option<rookery_base::clock::UnixMillis> {
         None
     }
+
+    fn round_trip(&self, _: GroupId) -> Duration {
+        Duration::ZERO
+    }
 }
 
 /// A worker that has yet to get the filters of two shards.

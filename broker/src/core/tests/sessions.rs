@@ -8,6 +8,7 @@ use super::*;
 use crate::mqtt::codec::QoS::{AtLeastOnce, AtMostOnce, ExactlyOnce};
 use crate::mqtt::codec::Will;
 
+mod backlogs;
 mod births;
 mod dropped;
 mod imported;

@@ -11,7 +11,7 @@ use std::collections::{BTreeSet, VecDeque};
 use rookery_base::clock::{Moment, UnixMillis};
 use rookery_base::ids::{GroupId, SessionId};
 use rookery_shard::worker_api::{FeedOrder, OpenPublishes, QueueState};
-use rookery_shard::{Progress, SEND_WINDOW, SERVED_SLACK, Stop};
+use rookery_shard::{Progress, SEND_WINDOW, Stop};
 use rookery_storage::messages::Positions;
 
 use self::credit::Credit;
@@ -22,12 +22,13 @@ use super::{Handshakes, StoredCopies};
 use crate::mqtt::codec::{PacketId, QoS};
 
 /// Most steps in a report, so that it fits into a command even if no two positions are adjacent. So many steps do not wait
-/// for the timed report, and neither do messages with [`REPORT_BYTES`].
+/// for the timed report, and neither do messages with as many bytes as the feed's credit.
 const REPORT_STEPS: usize = 1000;
-const REPORT_BYTES: u64 = SERVED_SLACK.bytes / 8;
-/// The same two sizes under a small ceiling, where finished messages take the room of new ones.
+/// The steps and bytes that do not wait under a small ceiling, where finished messages take the room of new ones.
 const EARLY_REPORT_STEPS: usize = 32;
 const EARLY_REPORT_BYTES: u64 = 16 << 10;
+/// A feed gets no credit while the shard has yet to commit the acknowledgements for so many times its credit.
+const MOST_UNCOMMITTED: u64 = 2;
 /// Limits the reports in flight that [`Feed::report_retained_queued`] adds, because a SUBSCRIBE may have many filters.
 const RETAINED_REPORTS: usize = 8;
 
@@ -78,8 +79,7 @@ pub struct Feed {
     step_bytes: u64,
     /// Whether a PUBREL waits for one of these steps.
     has_received: bool,
-    /// For each report in flight, what `committed` becomes with its answer.
-    reports: VecDeque<u64>,
+    reports: VecDeque<Report>,
     /// The number of reports that are answered.
     answered: u32,
 }
@@ -108,6 +108,15 @@ pub(super) struct Arrived {
     pub is_expired: bool,
     /// Whether messages were traced when it arrived.
     pub is_traced: bool,
+}
+
+/// A report in flight.
+#[derive(Debug)]
+struct Report {
+    /// What [`Feed::committed`] becomes with its answer.
+    committed: u64,
+    /// The bytes of its finished messages.
+    bytes: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -223,7 +232,7 @@ impl Feed {
 
     /// Whether [`Feed::take_credit`], [`Feed::resume`] or [`Session::take_report`](super::Session::take_report) has something that cannot wait.
     pub fn is_due(&self) -> bool {
-        self.credit.is_due() || self.must_report() || self.pause == Some(Pause::Client)
+        self.is_credit_due() || self.must_report() || self.pause == Some(Pause::Client)
     }
 
     /// Whether the shard has yet to be told of anything.
@@ -232,12 +241,19 @@ impl Feed {
     }
 
     /// More credit for the leader, if that is due.
-    pub fn take_credit(&mut self, terms: CreditTerms) -> Option<FeedOrder> {
-        if !self.credit.is_due() || self.pause.is_some() {
+    pub fn take_credit(&mut self, terms: impl FnOnce() -> CreditTerms) -> Option<FeedOrder> {
+        if !self.is_credit_due() || self.pause.is_some() {
             return None;
         }
-        let more = u32::try_from(self.credit.renew(terms, self.arrived.is_empty())).unwrap_or(u32::MAX);
+        let more = u32::try_from(self.credit.renew(terms(), self.arrived.is_empty())).unwrap_or(u32::MAX);
         (more > 0).then_some(FeedOrder::Credit(more))
+    }
+
+    /// Credit alone would not slow a feed whose leader is on this node. Its messages come on time even while they take all
+    /// CPU time from commits.
+    fn is_credit_due(&self) -> bool {
+        let uncommitted = || self.step_bytes + self.reports.iter().map(|report| report.bytes).sum::<u64>();
+        self.credit.is_due() && uncommitted() < MOST_UNCOMMITTED * self.credit.size()
     }
 
     /// Whether a broker with [small queues](super::Ceilings::has_small_queues) needs the timed report now.
@@ -248,7 +264,7 @@ impl Feed {
     fn must_report(&self) -> bool {
         let is_awaited = self.has_received || self.lacks_identifier();
         self.steps.len() >= REPORT_STEPS
-            || self.step_bytes >= REPORT_BYTES
+            || self.step_bytes >= self.credit.size()
             || is_awaited && self.has_unreported() && self.reports.is_empty()
     }
 
@@ -302,7 +318,8 @@ impl Feed {
         }
         (self.step_bytes, self.has_received) = (self.step_bytes - bytes, self.has_received && self.has_unreported());
         let open = sent.first_position().into_iter().chain(self.steps.iter().map(|(position, _)| *position));
-        self.reports.push_back(open.fold(self.arrived.front().map_or(self.next, |it| it.position), u64::min));
+        let committed = open.fold(self.arrived.front().map_or(self.next, |it| it.position), u64::min);
+        self.reports.push_back(Report { committed, bytes });
         Progress {
             finished: finished.into(),
             bytes,
@@ -314,7 +331,7 @@ impl Feed {
 
     /// The shard has stored the oldest unanswered report. Returns its number, see [`Stage::Reporting`].
     pub(super) fn on_stored(&mut self) -> u32 {
-        self.committed = self.reports.pop_front().unwrap_or(0).max(self.committed);
+        self.committed = self.reports.pop_front().map_or(0, |report| report.committed).max(self.committed);
         self.answered = self.answered.wrapping_add(1);
         self.answered
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use rookery_base::clock::UnixMillis;
@@ -151,6 +152,8 @@ pub trait Sharding: std::fmt::Debug {
     fn time(&self) -> Option<UnixMillis>;
     /// The level that all nodes support.
     fn level(&self) -> Level;
+    /// The round trip to the shard's leader, without waits in queues. Zero if it is unknown.
+    fn round_trip(&self, shard: GroupId) -> Duration;
 }
 
 /// How a worker reaches the queues in shards. No call blocks; answers arrive as [`FeedEvent`]s.

@@ -28,6 +28,11 @@ impl Budget {
     pub fn used(&self) -> usize {
         self.used.load(Ordering::Relaxed)
     }
+
+    /// Up to so many bytes, shards wait until another one has written its file.
+    fn with_slack(&self) -> usize {
+        self.bytes + self.bytes / 2
+    }
 }
 
 /// What one shard uses of a [`Budget`].
@@ -57,8 +62,7 @@ impl Share {
     /// So only one shard writes at a time, unless memory use exceeds 150% of the budget.
     pub(super) fn is_large(&self) -> bool {
         let is_behind_another = !self.is_freeing && self.budget.freeing.load(Ordering::Relaxed) > 0;
-        let slack = if is_behind_another { self.budget.bytes / 2 } else { 0 };
-        self.exceeds(SHARD_BYTES / 2, self.budget.bytes + slack)
+        self.exceeds(SHARD_BYTES / 2, if is_behind_another { self.budget.with_slack() } else { self.budget.bytes })
     }
 
     /// Notes whether the shard waits for a snapshot or a flush to free its memory. Returns whether it did before.
@@ -71,7 +75,7 @@ impl Share {
     /// Whether the shard alone frees its memory, and no shard is about to wait for that.
     pub(super) fn has_time(&self) -> bool {
         let is_alone = self.is_freeing && self.budget.freeing.load(Ordering::Relaxed) == 1;
-        is_alone && self.used <= SHARD_BYTES / 4 * 3 && self.budget.used() <= self.budget.bytes + self.budget.bytes / 2
+        is_alone && self.used <= SHARD_BYTES / 4 * 3 && self.budget.used() <= self.budget.with_slack()
     }
 
     /// Bytes that all shards use.

@@ -23,6 +23,8 @@ pub struct CreditTerms {
     pub now: Moment,
     /// How long the messages for a whole credit may take.
     pub target: Duration,
+    /// The bytes that each round adds, however late it is. At least [`FIRST`] are added.
+    pub floor: u64,
     /// Whether the broker has no memory to spare.
     pub is_limited: bool,
 }
@@ -69,7 +71,8 @@ impl Credit {
     }
 
     /// Returns how much more the leader may send. `has_kept_up`: no message waits for the client.
-    pub fn renew(&mut self, CreditTerms { now, target, is_limited }: CreditTerms, has_kept_up: bool) -> u64 {
+    pub fn renew(&mut self, terms: CreditTerms, has_kept_up: bool) -> u64 {
+        let CreditTerms { now, is_limited, .. } = terms;
         let (before, freed) = (self.size, mem::take(&mut self.freed));
         let mut round = self.round.unwrap_or(Round { began: now, left: 0, has_kept_up });
         round.left = round.left.saturating_sub(freed);
@@ -77,7 +80,7 @@ impl Credit {
         if is_limited {
             self.wanted = FIRST;
         } else if round.left == 0 {
-            self.wanted = round.next_size(before, now, target);
+            self.wanted = round.next_size(before, terms);
         }
         self.size = self.wanted.max(before.saturating_sub(freed));
         self.round =
@@ -87,10 +90,10 @@ impl Credit {
 }
 
 impl Round {
-    /// Adding [`FIRST`] makes feeds that see the same delay converge to equal sizes.
-    fn next_size(self, size: u64, now: Moment, target: Duration) -> u64 {
+    /// Adding the floor makes feeds that see the same delay converge to sizes in the ratio of their floors.
+    fn next_size(self, size: u64, CreditTerms { now, target, floor, .. }: CreditTerms) -> u64 {
         let factor = target.div_duration_f64(now.since(self.began).max(Duration::from_nanos(1)));
-        let fitting = ((size as f64 * factor.max(LEAST_FACTOR)) as u64).saturating_add(FIRST);
+        let fitting = ((size as f64 * factor.max(LEAST_FACTOR)) as u64).saturating_add(floor.max(FIRST));
         fitting.min(if self.has_kept_up { MOST.min(MOST_GROWTH * size) } else { size })
     }
 }
@@ -105,7 +108,7 @@ mod tests {
     const KIB: u64 = 1 << 10;
 
     fn terms(millis: u64, is_limited: bool) -> CreditTerms {
-        CreditTerms { now: Moment(Duration::from_millis(millis)), target: TARGET, is_limited }
+        CreditTerms { now: Moment(Duration::from_millis(millis)), target: TARGET, floor: 0, is_limited }
     }
 
     /// Feeds with endless backlogs share a path that carries so many KiB a millisecond. Returns the KiB that arrive in

@@ -187,7 +187,7 @@ fn credit_returns_and_grows_only_as_messages_are_sent() {
     let mut client = Client::new(QueueState::default());
     client.arrive(0..1024, QoS::AtLeastOnce, &[]);
     let cost = Stretch::cost_of(&[0; 6]);
-    let terms = CreditTerms { now: NOW, target: std::time::Duration::from_millis(250), is_limited: false };
+    let terms = || CreditTerms { now: NOW, target: std::time::Duration::from_millis(250), floor: 0, is_limited: false };
     assert_eq!(client.feed().take_credit(terms), Some(FeedOrder::Credit((1024 * cost + credit::FIRST) as u32)));
     client.arrive(1024..3000, QoS::AtLeastOnce, &[]);
     assert_eq!(
