@@ -22,12 +22,12 @@ use super::{Handshakes, StoredCopies};
 use crate::mqtt::codec::{PacketId, QoS};
 
 /// Most steps in a report, so that it fits into a command even if no two positions are adjacent. So many steps do not wait
-/// for the timed report, and neither do messages with as many bytes as the feed's credit.
+/// for the timed report, and neither do messages with [`Credit::report_bytes`].
 const REPORT_STEPS: usize = 1000;
 /// The steps and bytes that do not wait under a small ceiling, where finished messages take the room of new ones.
 const EARLY_REPORT_STEPS: usize = 32;
 const EARLY_REPORT_BYTES: u64 = 16 << 10;
-/// A feed gets no credit while the shard has yet to commit the acknowledgements for so many times its credit.
+/// A feed gets no credit while the shard has yet to commit acknowledgements that would fill so many reports.
 const MOST_UNCOMMITTED: u64 = 2;
 /// Limits the reports in flight that [`Feed::report_retained_queued`] adds, because a SUBSCRIBE may have many filters.
 const RETAINED_REPORTS: usize = 8;
@@ -253,7 +253,7 @@ impl Feed {
     /// CPU time from commits.
     fn is_credit_due(&self) -> bool {
         let uncommitted = || self.step_bytes + self.reports.iter().map(|report| report.bytes).sum::<u64>();
-        self.credit.is_due() && uncommitted() < MOST_UNCOMMITTED * self.credit.size()
+        self.credit.is_due() && uncommitted() < MOST_UNCOMMITTED * self.credit.report_bytes()
     }
 
     /// Whether a broker with [small queues](super::Ceilings::has_small_queues) needs the timed report now.
@@ -264,7 +264,7 @@ impl Feed {
     fn must_report(&self) -> bool {
         let is_awaited = self.has_received || self.lacks_identifier();
         self.steps.len() >= REPORT_STEPS
-            || self.step_bytes >= self.credit.size()
+            || self.step_bytes >= self.credit.report_bytes()
             || is_awaited && self.has_unreported() && self.reports.is_empty()
     }
 

@@ -84,10 +84,13 @@ pub async fn carry(
     .await;
     pair.splice.end(&end);
     pair.finish_letters(owner).await;
-    // A broker that has not read an acknowledgement sends the message again, and with QoS 1 it then arrives twice.
-    let [local, remote] = pair.connections;
-    drop(remote);
-    let _ = timeout(CLOSE_WITHIN, local.close()).await;
+    // A broker that has not read an acknowledgement sends the message again, and with QoS 1 it then arrives twice. But one
+    // that owes answers may be holding the link back, and the messages that it reads now would come again too.
+    if !pair.splice.has_unanswered(Side::Remote) {
+        let [local, remote] = pair.connections;
+        drop(remote);
+        let _ = timeout(CLOSE_WITHIN, local.close()).await;
+    }
     end
 }
 

@@ -402,6 +402,11 @@ impl<'a> Splice<'a> {
         }
     }
 
+    /// Whether the other side has yet to answer a message of `source`.
+    pub fn has_unanswered(&self, source: Side) -> bool {
+        !self.flows[source as usize].sent.is_empty()
+    }
+
     /// Handles a packet of the broker at `from`.
     pub fn on_frame(&mut self, from: Side, first_byte: u8, body: &[u8], out: &mut Outputs<'_>) -> Result<(), End> {
         if from == Side::Remote {

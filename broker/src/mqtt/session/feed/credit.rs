@@ -37,6 +37,8 @@ pub(super) struct Credit {
     wanted: u64,
     /// What the leader has yet to be given again.
     freed: u64,
+    /// That of the last [`CreditTerms`].
+    floor: u64,
     round: Option<Round>,
 }
 
@@ -51,13 +53,18 @@ struct Round {
 
 impl Default for Credit {
     fn default() -> Self {
-        Self { size: FIRST, wanted: FIRST, freed: 0, round: None }
+        Self { size: FIRST, wanted: FIRST, freed: 0, floor: FIRST, round: None }
     }
 }
 
 impl Credit {
     pub fn size(&self) -> u64 {
         self.size
+    }
+
+    /// The bytes of acknowledged messages that fill a report. With the floor, a growing credit does not wait for commits.
+    pub fn report_bytes(&self) -> u64 {
+        self.size.max(self.floor)
     }
 
     /// A message that took this much credit has left the feed.
@@ -72,7 +79,8 @@ impl Credit {
 
     /// Returns how much more the leader may send. `has_kept_up`: no message waits for the client.
     pub fn renew(&mut self, terms: CreditTerms, has_kept_up: bool) -> u64 {
-        let CreditTerms { now, is_limited, .. } = terms;
+        let CreditTerms { now, floor, is_limited, .. } = terms;
+        self.floor = floor;
         let (before, freed) = (self.size, mem::take(&mut self.freed));
         let mut round = self.round.unwrap_or(Round { began: now, left: 0, has_kept_up });
         round.left = round.left.saturating_sub(freed);
