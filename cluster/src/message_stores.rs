@@ -39,7 +39,7 @@ pub struct StoresConfig {
     pub clock: SharedClock,
     /// How often the files are looked after.
     pub upkeep: Upkeep,
-    /// Set while the node's CPU or disk is saturated, or a broker overloads it.
+    /// Set while the node's CPU or disk is saturated, or a broker overloads it, and for some seconds afterwards.
     pub is_saturated: Arc<AtomicBool>,
     /// Reads the retention from a shard's snapshot.
     pub retention_of: fn(&[u8]) -> io::Result<Retention>,

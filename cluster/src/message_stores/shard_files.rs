@@ -14,7 +14,7 @@ use rookery_base::consensus::{BoxFuture, SnapshotFiles};
 use rookery_base::ids::{GroupId, NodeId};
 use rookery_base::limits::{MESSAGE_UPKEEP_BYTES_PER_SECOND, disk_reserve};
 use rookery_storage::messages::{Keys, MessageStore};
-use tokio::sync::Notify;
+use tokio::sync::{MutexGuard, Notify};
 use tokio::time::{sleep, timeout};
 
 use super::{StoresConfig, copies};
@@ -133,13 +133,13 @@ impl ShardFiles {
             progress.freed = (revision, may_merge);
         }
         for file in self.store.suspects() {
-            self.paced(move |store| store.check(file)).await;
+            self.paced(self.turn().await, move |store| store.check(file)).await;
         }
         if now >= progress.next_check {
             progress.checked = self.store.file_after(progress.checked).unwrap_or(0);
             match progress.checked {
                 0 => progress.next_check = now + upkeep.check_every,
-                file => _ = self.paced(move |store| store.check(file)).await,
+                file => _ = self.paced(self.turn().await, move |store| store.check(file)).await,
             }
         }
         let revision = self.store.revision();
@@ -163,10 +163,12 @@ impl ShardFiles {
         let mut are_done = true;
         for files in rewrites.into_iter().filter(|files| may_merge || files.len() == 1) {
             let can_wait = files.len() > 1 && unmerged < MOST_UNMERGED_FILES;
+            // The node may become saturated while the merges of other shards go first.
+            let turn = self.turn().await;
             if can_wait && self.node.config.is_saturated.load(Ordering::Relaxed) {
                 are_done = false;
             } else {
-                are_done &= self.paced(move |store| store.rewrite(&files)).await;
+                are_done &= self.paced(turn, move |store| store.rewrite(&files)).await;
             }
         }
         are_done
@@ -187,10 +189,17 @@ impl ShardFiles {
         blocking_io(move || work(&store)).await
     }
 
+    async fn turn(&self) -> MutexGuard<'_, ()> {
+        self.node.disk_work.lock().await
+    }
+
     /// Does `work`, which returns the bytes that it has read. Then it pauses, so that Raft's logs get the disk. Returns
     /// whether the work has succeeded.
-    async fn paced(&self, work: impl FnOnce(&MessageStore) -> io::Result<u64> + Send + 'static) -> bool {
-        let _turn = self.node.disk_work.lock().await;
+    async fn paced(
+        &self,
+        _turn: MutexGuard<'_, ()>,
+        work: impl FnOnce(&MessageStore) -> io::Result<u64> + Send + 'static,
+    ) -> bool {
         let Some(bytes) = self.logged(self.with_store(work).await) else { return false };
         sleep(Duration::from_micros(bytes * 1_000_000 / MESSAGE_UPKEEP_BYTES_PER_SECOND)).await;
         true

@@ -35,7 +35,7 @@ impl PeerChannels for NoPeers {
     fn reset(&self, _: NodeId, _: Purpose) {}
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn after_a_start_and_on_a_saturated_node_finished_files_go_at_once_and_merges_wait() {
     for (after_start, is_saturated, written, files) in [
         (Duration::ZERO, false, 5, 1),
@@ -61,12 +61,19 @@ async fn after_a_start_and_on_a_saturated_node_finished_files_go_at_once_and_mer
             peers: Arc::new(NoPeers),
             clock: Arc::new(SystemClock),
             upkeep: Upkeep { after_start, ..Upkeep::default() },
-            is_saturated: Arc::new(is_saturated.into()),
+            is_saturated: Arc::default(),
             retention_of: |_| Ok(Retention::default()),
             other_replicas: Box::new(move |_| round_ended.try_send(()).ok().map(|()| Vec::new())),
         });
         let store = stores.of(GroupId(3)).await.unwrap().store().clone();
         store.saved(retention(1..written), 0);
+        // Another shard has a turn before the removal, and one before the merge. The load begins during the second.
+        for is_saturated in [false, is_saturated] {
+            let _turn = stores.node.disk_work.lock().await;
+            // The paused clock advances only when all tasks wait.
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            stores.node.config.is_saturated.store(is_saturated, std::sync::atomic::Ordering::Relaxed);
+        }
         rounds.recv().await.unwrap();
         assert_eq!(store.on_disk().0, files);
         for queue in 1..written {

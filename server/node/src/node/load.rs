@@ -25,6 +25,8 @@ use super::cells::Cells;
 
 /// The time over which the use of CPU and disk is measured.
 const MEASURE_EVERY: Duration = Duration::from_secs(2);
+/// Postponed work waits for so long after a saturation, so that it does not begin between two waves of load.
+const SATURATION_LASTS: Duration = Duration::from_secs(10);
 
 /// Runs for ever. `shard_threads`: their name and number.
 pub async fn watch(
@@ -36,7 +38,7 @@ pub async fn watch(
 ) {
     let clock = host.clock();
     let (mut cpu_time, mut threads) = (Duration::ZERO, ThreadTimes::new());
-    let mut floods = Floods::default();
+    let (mut floods, mut saturated_until) = (Floods::default(), clock.now());
     loop {
         let (began, disk_before) = (clock.now(), disk.busy_time());
         sleep(began.about(MEASURE_EVERY).lazily().since(began)).await;
@@ -57,7 +59,10 @@ pub async fn watch(
             disk_shortage: disk_shortage(&admin.cells),
             full_ingests: full_ingests(&admin),
         };
-        is_saturated.store(load.bottleneck().is_some() || load.overload.is_some(), Ordering::Relaxed);
+        if load.bottleneck().is_some() || load.overload.is_some() {
+            saturated_until = clock.now() + SATURATION_LASTS;
+        }
+        is_saturated.store(clock.now() < saturated_until, Ordering::Relaxed);
         admin.links.set_load(load);
     }
 }
