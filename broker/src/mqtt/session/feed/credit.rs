@@ -11,6 +11,8 @@ use rookery_base::clock::Moment;
 /// The credit of a new connection, and the smallest one.
 pub(super) const FIRST: u64 = 16 << 10;
 const MOST: u64 = 1 << 20;
+/// With smaller reports, a feed with the least credit would wait for a commit after each large message.
+const LEAST_REPORT: u64 = 64 << 10;
 /// A round may be long only because the queue was empty, so the credit shrinks gradually.
 const LEAST_FACTOR: f64 = 0.5;
 /// With a larger factor for each round, feeds that begin together would overshoot the target.
@@ -64,7 +66,7 @@ impl Credit {
 
     /// The bytes of acknowledged messages that fill a report. With the floor, a growing credit does not wait for commits.
     pub fn report_bytes(&self) -> u64 {
-        self.size.max(self.floor)
+        self.size.max(self.floor).max(LEAST_REPORT)
     }
 
     /// A message that took this much credit has left the feed.
@@ -171,6 +173,16 @@ mod tests {
             credit.size() / KIB
         });
         assert_eq!(sizes, [106, 106]);
+    }
+
+    #[test]
+    fn reports_are_as_large_as_the_floor_and_never_tiny() {
+        let sizes = [KIB, 256 * KIB].map(|floor| {
+            let mut credit = Credit::default();
+            credit.renew(CreditTerms { floor, ..terms(0, true) }, true);
+            (credit.size() / KIB, credit.report_bytes() / KIB)
+        });
+        assert_eq!(sizes, [(16, 64), (16, 256)]);
     }
 
     #[test]
