@@ -59,7 +59,12 @@ pub fn blocks<'a>(page: &'a str, language: &str) -> Vec<&'a str> {
 /// A new folder for each call.
 pub fn folder() -> PathBuf {
     let number = FOLDERS.fetch_add(1, Ordering::Relaxed);
-    Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("real-{}-{number}", std::process::id()))
+    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("real-{}-{number}", std::process::id()));
+    // A failed test leaves its folder, and process IDs repeat.
+    if folder.exists() {
+        std::fs::remove_dir_all(&folder).expect("is removed");
+    }
+    folder
 }
 
 /// An address on loopback for a node that starts later. Neither another test nor an outgoing connection takes its port.
