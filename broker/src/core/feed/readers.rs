@@ -10,7 +10,7 @@ use crate::core::ConnKey;
 /// The bytes to divide. They keep a single consumer going while other load makes all messages late.
 const FLOOR: u64 = 256 << 10;
 
-/// The feeds that have renewed their credit in this period, and in the previous one.
+/// The feeds that are reading: those that have renewed their credit in the last two periods.
 #[derive(Debug, Default)]
 pub(super) struct Readers {
     current: BTreeMap<BrokerId, BTreeSet<ConnKey>>,

@@ -331,8 +331,8 @@ impl Gates {
         self.all.is_empty() && self.disconnects.is_empty()
     }
 
-    /// How long the messages for a feed's credit may take from a leader at this distance. A feed may be two credits ahead
-    /// of the commits, so these may then take the whole delay.
+    /// How long the messages for a feed's credit may take from a leader at this distance. It is half the delay, because a feed
+    /// reads up to two credits per commit.
     pub fn feed_target(&self, round_trip: Duration) -> Duration {
         (self.targets.delay / 2).max(round_trip + round_trip / 4)
     }

@@ -249,8 +249,8 @@ impl Feed {
         (more > 0).then_some(FeedOrder::Credit(more))
     }
 
-    /// Credit alone would not slow a feed whose leader is on this node. Its messages come on time even while they take all
-    /// CPU time from commits.
+    /// Credit also waits for commits. Otherwise a feed whose leader is on this node could use all CPU time and never see
+    /// a delay.
     fn is_credit_due(&self) -> bool {
         let uncommitted = || self.step_bytes + self.reports.iter().map(|report| report.bytes).sum::<u64>();
         self.credit.is_due() && uncommitted() < MOST_UNCOMMITTED * self.credit.report_bytes()

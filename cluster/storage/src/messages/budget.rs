@@ -29,7 +29,7 @@ impl Budget {
         self.used.load(Ordering::Relaxed)
     }
 
-    /// Up to so many bytes, shards wait until another one has written its file.
+    /// Below this memory use, only one shard at a time writes a file.
     fn with_slack(&self) -> usize {
         self.bytes + self.bytes / 2
     }

@@ -84,8 +84,8 @@ pub async fn carry(
     .await;
     pair.splice.end(&end);
     pair.finish_letters(owner).await;
-    // A broker that has not read an acknowledgement sends the message again, and with QoS 1 it then arrives twice. But one
-    // that owes answers may be holding the link back, and the messages that it reads now would come again too.
+    // Let the own broker read the last acknowledgements, or it sends those messages again. Skip this while incoming messages
+    // are in flight: the broker may have stopped reading, and the other side will send them again anyway.
     if !pair.splice.has_unanswered(Side::Remote) {
         let [local, remote] = pair.connections;
         drop(remote);

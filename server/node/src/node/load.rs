@@ -25,7 +25,7 @@ use super::cells::Cells;
 
 /// The time over which the use of CPU and disk is measured.
 const MEASURE_EVERY: Duration = Duration::from_secs(2);
-/// Postponed work waits for so long after a saturation, so that it does not begin between two waves of load.
+/// How long a node still counts as saturated after its load has dropped. Merges then do not start in a short lull.
 const SATURATION_LASTS: Duration = Duration::from_secs(10);
 
 /// Runs for ever. `shard_threads`: their name and number.
