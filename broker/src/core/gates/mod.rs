@@ -332,7 +332,7 @@ impl Gates {
     }
 
     /// How long the messages for a feed's credit may take from a leader at this distance. It is half the delay, because a feed
-    /// reads up to two credits per commit.
+    /// reads several credits per commit.
     pub fn feed_target(&self, round_trip: Duration) -> Duration {
         (self.targets.delay / 2).max(round_trip + round_trip / 4)
     }

@@ -11,7 +11,7 @@ use std::collections::{BTreeSet, VecDeque};
 use rookery_base::clock::{Moment, UnixMillis};
 use rookery_base::ids::{GroupId, SessionId};
 use rookery_shard::worker_api::{FeedOrder, OpenPublishes, QueueState};
-use rookery_shard::{Progress, SEND_WINDOW, Stop};
+use rookery_shard::{Progress, SEND_WINDOW, SERVED_SLACK, Stop};
 use rookery_storage::messages::Positions;
 
 use self::credit::Credit;
@@ -28,7 +28,10 @@ const REPORT_STEPS: usize = 1000;
 const EARLY_REPORT_STEPS: usize = 32;
 const EARLY_REPORT_BYTES: u64 = 16 << 10;
 /// A feed gets no credit while the shard has yet to commit acknowledgements that would fill so many reports.
-const MOST_UNCOMMITTED: u64 = 2;
+/// With fewer, the subscribers of a busy shard would fall behind those of other shards.
+const MOST_UNCOMMITTED: u64 = 4;
+// A queue has room for those, and for the credit that was given before.
+const _: () = assert!((MOST_UNCOMMITTED + 1) * credit::MOST < SERVED_SLACK.bytes);
 /// Limits the reports in flight that [`Feed::report_retained_queued`] adds, because a SUBSCRIBE may have many filters.
 const RETAINED_REPORTS: usize = 8;
 

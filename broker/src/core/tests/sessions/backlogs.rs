@@ -40,7 +40,7 @@ fn a_backlog_waits_while_its_acknowledgements_are_not_committed() {
     let conn = with_backlog(&mut w);
     let (counts, reports): (Vec<_>, Vec<_>) = (0..20).map(|_| round(&mut w, conn)).unzip();
     let mut read: usize = counts.iter().sum();
-    assert!((512..=3 << 10).contains(&(read * MESSAGE_KIB)) && counts.ends_with(&[0]), "{counts:?}");
+    assert!((4 << 10..=5 << 10).contains(&(read * MESSAGE_KIB)) && counts.ends_with(&[0]), "{counts:?}");
 
     w.perform(reports.into_iter().flatten().collect());
     for _ in 0..20 {

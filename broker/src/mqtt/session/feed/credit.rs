@@ -10,7 +10,7 @@ use rookery_base::clock::Moment;
 
 /// The credit of a new connection, and the smallest one.
 pub(super) const FIRST: u64 = 16 << 10;
-const MOST: u64 = 1 << 20;
+pub(super) const MOST: u64 = 1 << 20;
 /// With smaller reports, a feed with the least credit would wait for a commit after each large message.
 const LEAST_REPORT: u64 = 64 << 10;
 /// A round may be long only because the queue was empty, so the credit shrinks gradually.
