@@ -18,6 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 use rookery_base::disk::DiskRoom;
 use rookery_base::ids::{AccountId, BrokerId};
+use rookery_base::limits::SESSION_BYTES_ON_FULL_DISK;
 use rookery_base::quota::{Holder, reserve};
 use rookery_shard::footprint::Stored;
 use rookery_shard::worker_api::Owner;
@@ -193,7 +194,7 @@ impl MemoryBudget for Budgets {
         self.stored.lock().has_room_for_handshake(broker, opener)
     }
 
-    fn stored_for(&self, broker: BrokerId) -> usize {
-        self.stored.lock().held(broker)
+    fn fits_on_full_disk(&self, broker: BrokerId, more: usize) -> bool {
+        self.stored.lock().held(broker) + more <= SESSION_BYTES_ON_FULL_DISK
     }
 }

@@ -52,8 +52,8 @@ impl MemoryBudget for WorkerBudget {
         self.budgets.has_room_for_handshake(broker, opener)
     }
 
-    fn stored_for(&self, broker: BrokerId) -> usize {
-        self.budgets.stored_for(broker)
+    fn fits_on_full_disk(&self, broker: BrokerId, more: usize) -> bool {
+        self.budgets.fits_on_full_disk(broker, more)
     }
 }
 

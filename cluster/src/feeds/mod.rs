@@ -271,6 +271,11 @@ impl Feeds {
         self.0.pressure.lock().shards_without_room()
     }
 
+    /// Whether the disk of any node is at its reserve.
+    pub fn is_any_disk_full(&self) -> bool {
+        self.0.pressure.lock().is_any_disk_full()
+    }
+
     /// How full this node's disk is.
     pub fn disk_fill(&self) -> DiskFill {
         self.0.pressure.lock().own_disk()

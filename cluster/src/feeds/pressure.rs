@@ -271,6 +271,10 @@ impl Pressure {
         self.on_disk(RETAINING, self.other_disks.values().copied().fold(self.own_disk, DiskFill::max));
     }
 
+    pub(super) fn is_any_disk_full(&self) -> bool {
+        !self.refusals.full_shards.is_empty()
+    }
+
     pub(super) fn is_any_disk_low(&self) -> bool {
         !self.refusals.low_shards.is_empty()
     }

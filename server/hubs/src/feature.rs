@@ -7,6 +7,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use rookery_base::ids::Incarnation;
 use rookery_base::threads::Threads;
+use rookery_cluster::feeds::Feeds;
 use rookery_delivery::context::Context;
 use rookery_edge::admission::settings_of;
 use rookery_edge::listeners::{Reroutable, Visit};
@@ -29,7 +30,14 @@ impl HubsFeature {
     }
 
     /// Starts the hubs, which end with `tasks`.
-    pub fn start(&self, tasks: &mut JoinSet<()>, incarnation: Incarnation, local: Local, ask_hook: AskHook) {
+    pub fn start(
+        &self,
+        tasks: &mut JoinSet<()>,
+        incarnation: Incarnation,
+        local: Local,
+        feeds: Feeds,
+        ask_hook: AskHook,
+    ) {
         let context = &self.context;
         // As many as there are workers, since each message passes both.
         let threads = Threads::on_demand("hubs", context.config.node.workers.max(1));
@@ -42,6 +50,7 @@ impl HubsFeature {
             settings: settings_of,
             local,
             budgets: context.budgets.clone(),
+            feeds,
             queries: context.queries.clone(),
             ask_hook,
             web: context.outbound.clone(),

@@ -48,7 +48,7 @@ use rookery_base::threads::LazyHandle;
 use rookery_broker::Mailbox;
 use rookery_broker::budgets::Budgets;
 use rookery_broker::core::{HookMessage, Settings};
-use rookery_cluster::feeds::Sources;
+use rookery_cluster::feeds::{Feeds, Sources};
 use rookery_delivery::hooks::{Activity, Web};
 use rookery_edge::auth::Sealer;
 use rookery_edge::local::Local;
@@ -86,6 +86,8 @@ pub struct Parts {
     pub local: Local,
     /// The memory of each broker.
     pub budgets: Arc<Budgets>,
+    /// Knows how full the disks of the nodes are.
+    pub feeds: Feeds,
     /// The other nodes.
     pub queries: Queries,
     /// The on-publish hooks.

@@ -50,8 +50,8 @@ pub(super) fn unavailable() -> Refused {
     Refused::with(ReasonCode::SERVER_UNAVAILABLE, "a session shard does not respond")
 }
 
-/// Whether the hub's share of `limits.session_mib` has room for `action`. Otherwise the shard lets no note grow.
-fn has_memory(budgets: &Budgets, broker: BrokerId, action: &NoteAction) -> bool {
+/// Whether the hub's share of `limits.session_mib` and the disks have room for `action`. Otherwise the shard lets no note grow.
+fn has_room(budgets: &Budgets, is_any_disk_full: bool, broker: BrokerId, action: &NoteAction) -> bool {
     let bytes = action.written_bytes();
     let is_admitted = match action {
         // The worker has checked a new session already, and an existing one must be able to resume.
@@ -62,7 +62,9 @@ fn has_memory(budgets: &Budgets, broker: BrokerId, action: &NoteAction) -> bool 
         // The others end something, or record what a connection has done.
         _ => true,
     };
-    is_admitted || budgets.check_storing(broker, None, footprint::of_note(bytes)).is_ok()
+    let more = footprint::of_note(bytes);
+    let fits_other_disks = || !is_any_disk_full || budgets.fits_on_full_disk(broker, more);
+    is_admitted || budgets.check_storing(broker, None, more).is_ok() && fits_other_disks()
 }
 
 impl Hubs {
@@ -81,7 +83,8 @@ impl Hubs {
         let is_repeatable = !matches!(action, NoteAction::Change(..));
         let sessions = self.state().broker(broker).map_or(0, |it| it.settings.limits.sessions);
         let limit = ShardLimits::note_bytes(sessions, self.state().shards_of_broker(broker));
-        let room = if has_memory(&self.parts.budgets, broker, &action) { limit } else { 0 };
+        let is_any_disk_full = self.parts.feeds.is_any_disk_full();
+        let room = if has_room(&self.parts.budgets, is_any_disk_full, broker, &action) { limit } else { 0 };
         let (command, mut failures) = (Command::Note(Box::new(NoteCommand { broker, room, action })).encode(), 0);
         let turns = self.proposals.0.lock().entry(shard).or_insert_with(|| Quota::new(PROPOSALS)).clone();
         let holder = self.state().holder(broker);
@@ -233,14 +236,24 @@ mod tests {
         let budgets = Budgets::shared_by(Arc::new(|broker| Holder::NODE.broker(broker)), 0, 0, 16 << 20);
         let fits = |hub, sessions| {
             let edit = SessionChange::Edit(vec![Edit::Set("f".to_owned(), vec![0; 2000].into())]);
-            has_memory(&budgets, BrokerId(hub), &NoteAction::Change(vec![SessionId(1); sessions], edit))
+            has_room(&budgets, false, BrokerId(hub), &NoteAction::Change(vec![SessionId(1); sessions], edit))
         };
         assert_eq!([fits(1, 1), fits(1, 10_000)], [true, false]);
         budgets.book_stored(BrokerId(1), Stored::default(), Stored { bytes: 15 << 20, ..Stored::default() });
         assert_eq!([fits(1, 1), fits(2, 1)], [false, true]);
         let revocation = SessionChange::Edit(vec![Edit::Set("f".to_owned(), vec![0].into())]);
         for change in [revocation, SessionChange::Unsubscribe(None)] {
-            assert!(has_memory(&budgets, BrokerId(1), &NoteAction::Change(vec![SessionId(1)], change)));
+            assert!(has_room(&budgets, false, BrokerId(1), &NoteAction::Change(vec![SessionId(1)], change)));
         }
+    }
+
+    #[test]
+    fn only_the_notes_of_a_small_hub_grow_while_another_nodes_disk_is_full() {
+        let budgets = Budgets::unlimited();
+        budgets.book_stored(BrokerId(1), Stored::default(), Stored { bytes: 16 << 20, ..Stored::default() });
+        let edit = SessionChange::Edit(vec![Edit::Set("f".to_owned(), vec![0; 2000].into())]);
+        let action = NoteAction::Change(vec![SessionId(1)], edit);
+        let fits = |hub, is_any_disk_full| has_room(&budgets, is_any_disk_full, BrokerId(hub), &action);
+        assert_eq!([fits(1, false), fits(1, true), fits(2, true)], [true, false, true]);
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use rookery_admin::resources::traffic;
 use rookery_base::ids::Incarnation;
+use rookery_cluster::feeds::Feeds;
 use rookery_delivery::hooks::feature::HooksFeature;
 use rookery_delivery::ingest::feature::IngestFeature;
 use rookery_delivery::links::feature::LinksFeature;
@@ -53,10 +54,17 @@ impl Features {
     ///
     /// # Errors
     /// The same.
-    pub async fn begin(&self, tasks: &mut JoinSet<()>, incarnation: Incarnation, local: Local) -> Result<(), String> {
+    pub async fn begin(
+        &self,
+        tasks: &mut JoinSet<()>,
+        incarnation: Incarnation,
+        local: Local,
+        feeds: Feeds,
+    ) -> Result<(), String> {
         self.ingest.start(tasks, incarnation).await?;
         let hooks = self.hooks.clone();
-        self.hubs.start(tasks, incarnation, local, Box::new(move |answer, message| hooks.ask(answer, vec![message])));
+        let ask_hook = Box::new(move |answer, message| hooks.ask(answer, vec![message]));
+        self.hubs.start(tasks, incarnation, local, feeds, ask_hook);
         Ok(())
     }
 

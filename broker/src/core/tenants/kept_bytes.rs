@@ -77,8 +77,8 @@ pub trait MemoryBudget: Send + Sync + std::fmt::Debug {
     fn check_storing(&self, broker: BrokerId, owner: Option<Owner>, more: usize) -> Result<(), Lacking>;
     /// Whether they have room for another open QoS 2 handshake.
     fn has_room_for_handshake(&self, broker: BrokerId, opener: Opener) -> bool;
-    /// What the node's replicas hold for the broker, bytes.
-    fn stored_for(&self, broker: BrokerId) -> usize;
+    /// Whether the broker may store `more` bytes while the disk of some node is at its reserve.
+    fn fits_on_full_disk(&self, broker: BrokerId, more: usize) -> bool;
 }
 
 /// The memory for a client's subscription of `filter`.

@@ -18,7 +18,6 @@ use std::ops::{Index, IndexMut};
 use std::sync::Arc;
 
 use rookery_base::ids::BrokerId;
-use rookery_base::limits::SESSION_BYTES_ON_FULL_DISK;
 use rookery_base::quota::reserve;
 use rookery_base::topics::ShareStrategy;
 use rookery_shard::footprint;
@@ -371,7 +370,7 @@ impl Tenants {
     pub fn check_storing(&self, broker: BrokerId, owner: Option<Owner>, more: usize) -> Result<(), Lacking> {
         let Some(budget) = self.budget.as_deref().filter(|_| more > 0) else { return Ok(()) };
         budget.check_storing(broker, owner, more)?;
-        if self.is_any_disk_full && budget.stored_for(broker) + more > SESSION_BYTES_ON_FULL_DISK {
+        if self.is_any_disk_full && !budget.fits_on_full_disk(broker, more) {
             return Err(Lacking::AnyDisk);
         }
         Ok(())

@@ -35,6 +35,7 @@ pub(super) struct Running {
     pub services: Arc<NodeServices>,
     pub workers: Vec<Worker>,
     pub forward: Forward,
+    pub feeds: Feeds,
     pub accountant: Arc<Accountant>,
     /// Only the cell of the cluster has a failure detector.
     pub swim: Option<(Members, JoinHandle<()>)>,
@@ -182,7 +183,15 @@ impl Node {
         tasks.spawn(super::pauses::follow(view.clone(), services.clone()));
         tasks.spawn(follow::workers(view, forward.clone(), services.clone()));
         tasks.spawn(placement::keep_counting(services.cell, incarnation, self.metadata.clone(), forward.clone()));
-        Ok(Running { services: services.clone(), workers, forward, accountant, swim: None, tasks })
+        Ok(Running {
+            services: services.clone(),
+            workers,
+            forward,
+            feeds: feeds.clone(),
+            accountant,
+            swim: None,
+            tasks,
+        })
     }
 
     fn feeds(&self, services: &Arc<NodeServices>, forward: &Forward, own: Incarnation) -> Feeds {
@@ -214,7 +223,7 @@ impl Node {
     /// Starts what only the cell of the cluster has. Returns when the workers may take clients.
     async fn enter_cluster(
         &self,
-        Running { services, tasks, swim, .. }: &mut Running,
+        Running { services, feeds, tasks, swim, .. }: &mut Running,
         incarnation: Incarnation,
         view: Arc<State>,
     ) -> Result<(), NodeError> {
@@ -223,7 +232,7 @@ impl Node {
         let (members, _) = swim.insert(self.membership(incarnation, tasks).await?);
         self.import_leftover(services, incarnation, tasks).await;
         let local = local::new(&self.cells, &self.rng);
-        services.features.begin(tasks, incarnation, local).await.map_err(NodeError::Feature)?;
+        services.features.begin(tasks, incarnation, local, feeds.clone()).await.map_err(NodeError::Feature)?;
         *self.admin.members.write() = Some(members.clone());
         Ok(())
     }
