@@ -108,6 +108,8 @@ struct Shared {
     await_room: Mutex<BTreeMap<IngestId, Weak<Log>>>,
     /// See [`Logs::set_emptying`].
     is_emptying: AtomicBool,
+    /// See [`Logs::take_short_of_memory`]. With the bytes that its requests held.
+    short_of_memory: Mutex<Option<(u64, IngestId)>>,
 }
 
 /// The logs of a node.
@@ -124,7 +126,14 @@ impl Logs {
     pub fn start(parts: Parts) -> Self {
         let files = Files::new(parts.disk.clone(), parts.folder.clone());
         let quotas = Quotas::new(parts.backlog_bytes, parts.memory, parts.headroom.clone());
-        let shared = Arc::new(Shared { parts, files, quotas, await_room: Mutex::default(), is_emptying: false.into() });
+        let shared = Arc::new(Shared {
+            parts,
+            files,
+            quotas,
+            await_room: Mutex::default(),
+            is_emptying: false.into(),
+            short_of_memory: Mutex::default(),
+        });
         let (mut all, mut unread) = (BTreeMap::new(), Vec::new());
         let resume = |(id, found): (IngestId, Found)| match Log::resume(&shared, id, found.clone()) {
             Ok(log) => _ = all.insert(id, log),
@@ -184,6 +193,11 @@ impl Logs {
     /// What each log has done, and what it has yet to do.
     pub fn progress(&self) -> Vec<(IngestId, Progress)> {
         self.known().iter().map(|log| (log.id, log.progress())).collect()
+    }
+
+    /// Of the ingests that the node's [`Memory::bodies`] had no room for since the last call, the one that held the most.
+    pub fn take_short_of_memory(&self) -> Option<IngestId> {
+        self.shared.short_of_memory.lock().take().map(|(_, id)| id)
     }
 
     /// Appends frames to this node's copy of a segment of `from`. Returns when they are on the disk.

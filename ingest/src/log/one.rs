@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::{Condvar, Mutex};
 use rookery_base::ids::IngestId;
-use rookery_base::quota::{Holder, Permit};
+use rookery_base::quota::{Exceeded, Holder, Permit, Tier};
 use rookery_metadata::Ingest;
 use rookery_proto::ingest::Progress;
 use tokio::sync::{Notify, oneshot};
@@ -202,8 +202,22 @@ impl Log {
         if self.is_full() {
             return Err(self.refuse(Refused::Full));
         }
-        let memory = self.shared.quotas.body_bytes.permit(self.namespace.client(&self.id));
+        let memory = self.shared.quotas.body_bytes.permit(self.holder());
         Ok(Request { log: self.clone(), body: Vec::new(), memory })
+    }
+
+    fn holder(&self) -> Holder {
+        self.namespace.client(&self.id)
+    }
+
+    fn refuse_for_memory(&self, Exceeded(tier): Exceeded) -> Refused {
+        // The limits of the other tiers are fixed, so more memory would not help.
+        if tier == Tier::Node {
+            let held = self.shared.quotas.body_bytes.held(&self.holder());
+            let mut largest = self.shared.short_of_memory.lock();
+            *largest = largest.max(Some((held, self.id)));
+        }
+        self.refuse(Refused::Busy)
     }
 
     fn refuse(&self, why: Refused) -> Refused {
@@ -360,7 +374,7 @@ impl Request {
     /// # Errors
     /// The requests of the ingest have their share of the memory.
     pub fn extend(&mut self, part: &[u8]) -> Result<(), Refused> {
-        self.memory.try_grow(part.len() as u64).map_err(|_| self.log.refuse(Refused::Busy))?;
+        self.memory.try_grow(part.len() as u64).map_err(|exceeded| self.log.refuse_for_memory(exceeded))?;
         self.body.extend_from_slice(part);
         Ok(())
     }

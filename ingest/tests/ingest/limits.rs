@@ -78,6 +78,18 @@ fn the_ingests_of_a_namespace_share_the_memory_for_bodies() {
         assert!((32..48).contains(&held.len()), "{}", held.len());
         assert!(request(&NEIGHBOUR).is_some());
     }
+    assert_eq!(run.logs.take_short_of_memory(), None, "the limit of an account is not that of the node");
+}
+
+#[test]
+fn a_node_without_memory_for_bodies_names_the_ingest_that_holds_the_most() {
+    let world = World::new(|_| {});
+    let run = world.start_within(1, &MemDisk::new(1), 1000);
+    let request = |id, bytes| run.log_of(id).request().and_then(|mut it| it.extend(&vec![b' '; bytes]).map(|()| it));
+    let _held = request(ID, 400).expect("fits");
+    assert_eq!(run.logs.take_short_of_memory(), None);
+    assert_eq!([ID, NEIGHBOUR].map(|id| request(id, 400).err()), [Some(Refused::Busy); 2]);
+    assert_eq!([(); 2].map(|()| run.logs.take_short_of_memory()), [Some(ID), None]);
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 mod devices;
 mod leaving;
+mod memory;
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -159,6 +159,12 @@ impl IngestFeature {
         all.filter_map(|(id, progress)| Some((state.ingest(id)?.broker, progress))).collect()
     }
 
+    /// The broker of [`Logs::take_short_of_memory`].
+    pub fn take_short_of_memory(&self) -> Option<BrokerId> {
+        let id = self.logs()?.take_short_of_memory()?;
+        Some(self.context.metadata.view().ingest(id)?.broker)
+    }
+
     /// The metrics of the ingests that have a log on this node.
     pub fn metrics(&self, page: &mut Page) {
         let state = self.context.metadata.view();

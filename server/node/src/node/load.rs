@@ -2,6 +2,7 @@
 //! while the node is saturated.
 
 mod flood;
+mod saturation;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,14 +20,13 @@ use rookery_cluster::join::load::{DiskShortage, Load, Overload, Shortage};
 use tokio::time::sleep;
 
 use self::flood::Floods;
+use self::saturation::Saturation;
 use super::Host;
 use super::admin::Admin;
 use super::cells::Cells;
 
 /// The time over which the use of CPU and disk is measured.
 const MEASURE_EVERY: Duration = Duration::from_secs(2);
-/// How long a node still counts as saturated after its load has dropped. Merges then do not start in a short lull.
-const SATURATION_LASTS: Duration = Duration::from_secs(10);
 
 /// Runs for ever. `shard_threads`: their name and number.
 pub async fn watch(
@@ -38,7 +38,7 @@ pub async fn watch(
 ) {
     let clock = host.clock();
     let (mut cpu_time, mut threads) = (Duration::ZERO, ThreadTimes::new());
-    let (mut floods, mut saturated_until) = (Floods::default(), clock.now());
+    let (mut floods, mut saturation) = (Floods::default(), Saturation::default());
     loop {
         let (began, disk_before) = (clock.now(), disk.busy_time());
         sleep(began.about(MEASURE_EVERY).lazily().since(began)).await;
@@ -55,14 +55,11 @@ pub async fn watch(
             overload: overload(backlog(&admin.cells))
                 .or_else(|| overload_of_logins(&admin.cells))
                 .or_else(|| flooding.map(overload_of_messages)),
-            shortages: shortages(&admin.cells),
+            shortages: shortages(&admin),
             disk_shortage: disk_shortage(&admin.cells),
             full_ingests: full_ingests(&admin),
         };
-        if load.bottleneck().is_some() || load.overload.is_some() {
-            saturated_until = clock.now() + SATURATION_LASTS;
-        }
-        is_saturated.store(clock.now() < saturated_until, Ordering::Relaxed);
+        is_saturated.store(saturation.measure(clock.now(), &load), Ordering::Relaxed);
         admin.links.set_load(load);
     }
 }
@@ -89,12 +86,15 @@ fn overload_of_messages(broker: BrokerId) -> Overload {
     Overload { broker, work: "messages".to_owned(), waiting: 0 }
 }
 
-fn shortages(cells: &Cells) -> Vec<Shortage> {
+fn shortages(admin: &Admin) -> Vec<Shortage> {
+    let cells = &admin.cells;
     let buffers = cells.all().filter_map(|cell| Some(cell.stats.lock().as_ref()?.accountant.fill()));
     let shortage = |fill: Fill| Shortage { part: fill.part.to_owned(), broker: fill.largest.map(|(broker, _)| broker) };
     let exhausted = buffers.chain(cells.cluster().budgets.fills()).filter(|fill| fill.is_exhausted).map(shortage);
     let retaining = cells.all().find_map(|cell| cell.store.short_of_memory());
-    exhausted.chain(retaining.map(|broker| Shortage { part: "retained".to_owned(), broker: Some(broker) })).collect()
+    let others = [("retained", retaining), ("transfer", admin.features.ingest.take_short_of_memory())].into_iter();
+    let others = others.filter(|(_, broker)| broker.is_some());
+    exhausted.chain(others.map(|(part, broker)| Shortage { part: part.to_owned(), broker })).collect()
 }
 
 fn disk_shortage(cells: &Cells) -> Option<DiskShortage> {
