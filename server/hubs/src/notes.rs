@@ -11,7 +11,7 @@ use rookery_base::ids::{BrokerId, Epoch, GroupId, SessionId, SessionName};
 use rookery_base::limits::PUBLISH_TIMEOUT;
 use rookery_base::quota::{Limits, Quota};
 use rookery_broker::budgets::Budgets;
-use rookery_broker::core::MemoryBudget as _;
+use rookery_broker::core::{Lacking, MemoryBudget as _};
 use rookery_broker::mqtt::codec::{Connack, ReasonCode};
 use rookery_broker::mqtt::session::CLAIM;
 use rookery_edge::local::Refused;
@@ -50,8 +50,8 @@ pub(super) fn unavailable() -> Refused {
     Refused::with(ReasonCode::SERVER_UNAVAILABLE, "a session shard does not respond")
 }
 
-/// Whether the hub's share of `limits.session_mib` and the disks have room for `action`. Otherwise the shard lets no note grow.
-fn has_room(budgets: &Budgets, is_any_disk_full: bool, broker: BrokerId, action: &NoteAction) -> bool {
+/// Checks that the hub's share of `limits.session_mib` and the disks have room for `action`.
+fn check_room(budgets: &Budgets, is_any_disk_full: bool, broker: BrokerId, action: &NoteAction) -> Result<(), Lacking> {
     let bytes = action.written_bytes();
     let is_admitted = match action {
         // The worker has checked a new session already, and an existing one must be able to resume.
@@ -62,9 +62,12 @@ fn has_room(budgets: &Budgets, is_any_disk_full: bool, broker: BrokerId, action:
         // The others end something, or record what a connection has done.
         _ => true,
     };
+    if is_admitted {
+        return Ok(());
+    }
     let more = footprint::of_note(bytes);
-    let fits_other_disks = || !is_any_disk_full || budgets.fits_on_full_disk(broker, more);
-    is_admitted || budgets.check_storing(broker, None, more).is_ok() && fits_other_disks()
+    budgets.check_storing(broker, None, more)?;
+    if is_any_disk_full && !budgets.fits_on_full_disk(broker, more) { Err(Lacking::AnyDisk) } else { Ok(()) }
 }
 
 impl Hubs {
@@ -79,12 +82,27 @@ impl Hubs {
 
     /// Proposes `action` until the shard has answered, however long that takes. `None`: the outcome stays unknown.
     pub(super) async fn propose(&self, shard: GroupId, broker: BrokerId, action: NoteAction) -> Option<Outcome> {
+        let may_grow = self.check_room(broker, &action).is_ok();
+        self.propose_checked(shard, broker, action, may_grow).await
+    }
+
+    fn check_room(&self, broker: BrokerId, action: &NoteAction) -> Result<(), Lacking> {
+        check_room(&self.parts.budgets, self.parts.feeds.is_any_disk_full(), broker, action)
+    }
+
+    /// Unless it `may_grow`, the shard refuses an action that makes a note larger.
+    async fn propose_checked(
+        &self,
+        shard: GroupId,
+        broker: BrokerId,
+        action: NoteAction,
+        may_grow: bool,
+    ) -> Option<Outcome> {
         // A late copy of a change could undo one that was made after its repetition.
         let is_repeatable = !matches!(action, NoteAction::Change(..));
         let sessions = self.state().broker(broker).map_or(0, |it| it.settings.limits.sessions);
         let limit = ShardLimits::note_bytes(sessions, self.state().shards_of_broker(broker));
-        let is_any_disk_full = self.parts.feeds.is_any_disk_full();
-        let room = if has_room(&self.parts.budgets, is_any_disk_full, broker, &action) { limit } else { 0 };
+        let room = if may_grow { limit } else { 0 };
         let (command, mut failures) = (Command::Note(Box::new(NoteCommand { broker, room, action })).encode(), 0);
         let turns = self.proposals.0.lock().entry(shard).or_insert_with(|| Quota::new(PROPOSALS)).clone();
         let holder = self.state().holder(broker);
@@ -100,14 +118,15 @@ impl Hubs {
         }
     }
 
-    /// The same for somebody who waits. An error tells a client why.
+    /// As [`Hubs::propose`], for somebody who waits. An error tells a client why.
     pub(super) async fn propose_soon(
         &self,
         shard: GroupId,
         broker: BrokerId,
         action: NoteAction,
     ) -> Result<Outcome, Refused> {
-        match timeout(PATIENCE, Box::pin(self.propose(shard, broker, action)))
+        let lacking = self.check_room(broker, &action).err();
+        match timeout(PATIENCE, Box::pin(self.propose_checked(shard, broker, action, lacking.is_none())))
             .await
             .ok()
             .flatten()
@@ -115,7 +134,7 @@ impl Hubs {
         {
             Outcome::Refused(Refusal::QuotaExceeded) => Err(Refused::with(
                 ReasonCode::QUOTA_EXCEEDED,
-                "the hub has reached its limit of stored roles and state",
+                lacking.map_or("the hub has reached its limit of stored roles and state", Lacking::text),
             )),
             Outcome::Refused(Refusal::Moving) => Err(STILL_PAUSED.into()),
             Outcome::Refused(_) => {
@@ -236,14 +255,17 @@ mod tests {
         let budgets = Budgets::shared_by(Arc::new(|broker| Holder::NODE.broker(broker)), 0, 0, 16 << 20);
         let fits = |hub, sessions| {
             let edit = SessionChange::Edit(vec![Edit::Set("f".to_owned(), vec![0; 2000].into())]);
-            has_room(&budgets, false, BrokerId(hub), &NoteAction::Change(vec![SessionId(1); sessions], edit))
+            check_room(&budgets, false, BrokerId(hub), &NoteAction::Change(vec![SessionId(1); sessions], edit)).is_ok()
         };
         assert_eq!([fits(1, 1), fits(1, 10_000)], [true, false]);
         budgets.book_stored(BrokerId(1), Stored::default(), Stored { bytes: 15 << 20, ..Stored::default() });
         assert_eq!([fits(1, 1), fits(2, 1)], [false, true]);
         let revocation = SessionChange::Edit(vec![Edit::Set("f".to_owned(), vec![0].into())]);
         for change in [revocation, SessionChange::Unsubscribe(None)] {
-            assert!(has_room(&budgets, false, BrokerId(1), &NoteAction::Change(vec![SessionId(1)], change)));
+            assert_eq!(
+                check_room(&budgets, false, BrokerId(1), &NoteAction::Change(vec![SessionId(1)], change)),
+                Ok(())
+            );
         }
     }
 
@@ -253,7 +275,7 @@ mod tests {
         budgets.book_stored(BrokerId(1), Stored::default(), Stored { bytes: 16 << 20, ..Stored::default() });
         let edit = SessionChange::Edit(vec![Edit::Set("f".to_owned(), vec![0; 2000].into())]);
         let action = NoteAction::Change(vec![SessionId(1)], edit);
-        let fits = |hub, is_any_disk_full| has_room(&budgets, is_any_disk_full, BrokerId(hub), &action);
-        assert_eq!([fits(1, false), fits(1, true), fits(2, true)], [true, false, true]);
+        let check = |hub, is_any_disk_full| check_room(&budgets, is_any_disk_full, BrokerId(hub), &action);
+        assert_eq!([check(1, false), check(1, true), check(2, true)], [Ok(()), Err(Lacking::AnyDisk), Ok(())]);
     }
 }
