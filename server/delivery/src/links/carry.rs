@@ -191,3 +191,59 @@ impl<'a> Pair<'a> {
         .await;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use bytes::BytesMut;
+    use rookery_broker::mqtt::codec::{Connect, MAX_PACKET, Packet, PacketId, QoS, Version, encode};
+    use rookery_edge::client::Connection;
+    use tokio::io::{AsyncWriteExt as _, DuplexStream, duplex};
+
+    use super::*;
+    use crate::links::splice::tests::terms;
+    use crate::links::topics::tests::topics;
+
+    struct IdleRunner;
+
+    impl Owner for IdleRunner {
+        fn show(&self, _: &mut Splice<'_>) {}
+        fn lags(&self) -> bool {
+            false
+        }
+        fn set_aside(&self, _: Vec<Letter>) -> BoxFuture<'_, ()> {
+            ready(()).boxed()
+        }
+        fn retained(&self, _: Vec<String>) -> BoxFuture<'_, Vec<Publish>> {
+            ready(Vec::new()).boxed()
+        }
+    }
+
+    /// A connection to a broker that sends CONNACK and `packets`, and reads nothing. Also returns the broker's end.
+    async fn open(name: &str, packets: &[Packet]) -> (Opened, DuplexStream) {
+        let (stream, mut broker) = duplex(4096);
+        let mut sent = BytesMut::from(&[0x20, 3, 0, 0, 0][..]);
+        packets.iter().for_each(|packet| _ = encode(packet, Version::V5, &mut sent).unwrap());
+        broker.write_all(&sent).await.unwrap();
+        let connect = Connect { keep_alive: 60, ..Connect::new(Version::V5, "link") };
+        let (connection, _) = Connection::open(Box::pin(stream), connect, MAX_PACKET).await.unwrap();
+        (Opened { connection, terms: terms(name), window: 10, session_expiry: 60 }, broker)
+    }
+
+    /// Whether the link waits for its own broker after the other one has sent `packets` and closed.
+    async fn waits_after(packets: &[Packet]) -> bool {
+        let ((local, _own_broker), (remote, server)) = (open("a", &[]).await, open("b", packets).await);
+        drop(server);
+        let (topics, mut history) = (topics(&["t in 1"]), History::default());
+        carry(&topics, [local, remote], &mut history, &IdleRunner, pending()).now_or_never().is_none()
+    }
+
+    #[tokio::test]
+    async fn a_link_waits_for_its_own_broker_to_close_unless_that_has_yet_to_answer_a_message() {
+        assert!(waits_after(&[]).await);
+        let (qos, packet_id) = (QoS::AtLeastOnce, Some(PacketId::MIN));
+        let message = Packet::Publish(Box::new(Publish { topic: "t".into(), qos, packet_id, ..<_>::default() }));
+        assert!(!waits_after(&[message]).await);
+    }
+}
