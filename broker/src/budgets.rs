@@ -190,8 +190,8 @@ impl MemoryBudget for Budgets {
         self.stored.lock().check(broker, owner, more)
     }
 
-    fn has_room_for_handshake(&self, broker: BrokerId, opener: Opener) -> bool {
-        self.stored.lock().has_room_for_handshake(broker, opener)
+    fn has_room_for_handshake(&self, broker: BrokerId, owner: Option<Owner>, opener: Opener) -> bool {
+        self.stored.lock().has_room_for_handshake(broker, owner, opener)
     }
 
     fn fits_on_full_disk(&self, broker: BrokerId, more: usize) -> bool {

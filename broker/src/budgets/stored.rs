@@ -4,7 +4,7 @@ use rookery_base::disk::DiskRoom;
 use rookery_base::ids::BrokerId;
 use rookery_base::quota::reserve;
 use rookery_shard::footprint::Stored;
-use rookery_shard::worker_api::Owner;
+use rookery_shard::worker_api::{ANONYMOUS, Owner};
 
 use super::shares::{Holders, Shares};
 use super::{Fill, Payer};
@@ -67,14 +67,19 @@ impl StoredShares {
 
     /// Whether a publisher may open another handshake. Handshakes leave room for new sessions, even for those of the largest
     /// identity. New ones also leave room for repeated publishes, which a client must send before it can release them.
-    pub fn has_room_for_handshake(&self, broker: BrokerId, opener: Opener) -> bool {
+    pub fn has_room_for_handshake(&self, broker: BrokerId, owner: Option<Owner>, opener: Opener) -> bool {
         let payer = Payer::Broker(broker);
         let (open, reserve) = (self.handshakes.held(payer), reserve(self.held(broker)));
-        let (left_of_allowance, left_of_share) = match opener {
+        let (mut left_of_allowance, mut left_of_share) = match opener {
             Opener::Heavy => (open, reserve * 3),
             Opener::Light => (open / 3, reserve * 2),
             Opener::Repeating => (0, reserve * 3 / 2),
         };
+        // Anybody can open many anonymous sessions, each with few handshakes. So they are refused before all other clients.
+        if owner == Some(ANONYMOUS) {
+            left_of_allowance += open * 2;
+            left_of_share += reserve * 2;
+        }
         self.handshakes.has_room(payer, 1 + left_of_allowance) || self.brokers.has_room_to_store(payer, left_of_share)
     }
 
@@ -88,8 +93,9 @@ impl StoredShares {
     pub fn fill(&self) -> Fill {
         self.brokers.fill("session", |_, payer, more| match payer {
             Payer::Broker(broker) => {
-                self.check(broker, self.identities.largest(broker), more) != Err(Lacking::Memory)
-                    && self.has_room_for_handshake(broker, Opener::Heavy)
+                let largest = self.identities.largest(broker);
+                self.check(broker, largest, more) != Err(Lacking::Memory)
+                    && self.has_room_for_handshake(broker, largest, Opener::Heavy)
             }
             Payer::Account(_) | Payer::Cluster => true,
         })

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 
 use rookery_base::clock::Moment;
 use rookery_base::topics::name_hash;
-use rookery_shard::worker_api::Holder;
+use rookery_shard::worker_api::{ANONYMOUS, Holder};
 use rookery_shard::{Matching, Once, Receivers};
 
 use super::Core;
@@ -34,6 +34,10 @@ const HANDSHAKES_FULL: Ending = Ending::with(
 const TOO_MANY_HANDSHAKES: Ending = Ending::with(
     ReasonCode::QUOTA_EXCEEDED,
     "the client has many open QoS 2 handshakes, and the broker's share of this node's limits.session_mib is running out",
+);
+const ANONYMOUS_HANDSHAKES_FULL: Ending = Ending::with(
+    ReasonCode::QUOTA_EXCEEDED,
+    "the broker's share of this node's limits.session_mib has no room for more QoS 2 handshakes of anonymous clients",
 );
 
 /// The shards that get a message.
@@ -72,17 +76,18 @@ impl Core {
     /// Checks that the shards can remember a QoS 2 publish. They do that only for publishers with sessions.
     fn check_handshake(&self, origin: &Origin) -> Result<(), Obstacle> {
         let Some(client) = origin.session.and_then(|key| self.clients.client(key)) else { return Ok(()) };
-        let session = client.session();
+        let (session, owner) = (client.session(), client.admitted().ownership.owner);
+        let full = if owner == Some(ANONYMOUS) { ANONYMOUS_HANDSHAKES_FULL } else { HANDSHAKES_FULL };
         // Otherwise a client that never sends PUBREL would get more room with each reconnect.
         let may_repeat = session.open_handshakes() <= usize::from(session.receive_maximum());
         let (opener, why) = if may_repeat && origin.packet_id.is_some_and(|id| session.is_repeated(id)) {
-            (Opener::Repeating, HANDSHAKES_FULL)
+            (Opener::Repeating, full)
         } else if session.open_handshakes() >= MANY_HANDSHAKES {
             (Opener::Heavy, TOO_MANY_HANDSHAKES)
         } else {
-            (Opener::Light, HANDSHAKES_FULL)
+            (Opener::Light, full)
         };
-        if client.session_name().is_none() || self.tenants.has_room_for_handshake(client.broker(), opener) {
+        if client.session_name().is_none() || self.tenants.has_room_for_handshake(client.broker(), owner, opener) {
             return Ok(());
         }
         Err(Obstacle::Refused(why))

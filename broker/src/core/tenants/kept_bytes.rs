@@ -75,8 +75,8 @@ pub trait MemoryBudget: Send + Sync + std::fmt::Debug {
     /// # Errors
     /// What they lack.
     fn check_storing(&self, broker: BrokerId, owner: Option<Owner>, more: usize) -> Result<(), Lacking>;
-    /// Whether they have room for another open QoS 2 handshake.
-    fn has_room_for_handshake(&self, broker: BrokerId, opener: Opener) -> bool;
+    /// Whether they have room for another open QoS 2 handshake of a client of `owner`.
+    fn has_room_for_handshake(&self, broker: BrokerId, owner: Option<Owner>, opener: Opener) -> bool;
     /// Whether the broker may store `more` bytes while the disk of some node is at its reserve.
     fn fits_on_full_disk(&self, broker: BrokerId, more: usize) -> bool;
 

@@ -373,8 +373,8 @@ impl Tenants {
     }
 
     /// See [`MemoryBudget::has_room_for_handshake`].
-    pub fn has_room_for_handshake(&self, broker: BrokerId, opener: Opener) -> bool {
-        self.budget.as_deref().is_none_or(|budget| budget.has_room_for_handshake(broker, opener))
+    pub fn has_room_for_handshake(&self, broker: BrokerId, owner: Option<Owner>, opener: Opener) -> bool {
+        self.budget.as_deref().is_none_or(|budget| budget.has_room_for_handshake(broker, owner, opener))
     }
 
     /// Something else that the broker keeps on this worker has changed from `before` to `now` bytes.

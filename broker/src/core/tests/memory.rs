@@ -391,6 +391,37 @@ fn open_qos_2_handshakes_count_and_leave_room_for_other_publishers_repeats_and_s
 }
 
 #[test]
+fn anonymous_clients_leave_room_for_the_handshakes_of_all_others() {
+    // Handshakes use the share, or else the allowance that sessions leave.
+    for [(bytes, handshakes), (more_bytes, more_handshakes)] in
+        [[(400_000, 390_000), (80_000, 80_000)], [(700_000, 10_000), (0, 10_000)]]
+    {
+        let mut w = World::new();
+        let away = sessions::subscriber(&mut w, "t");
+        w.run(Input::Closed { conn: away });
+        let replica = Replica::of(&mut w);
+        let connect = |w: &mut World, client: &str, owner| {
+            let admitted = Admitted { ownership: Ownership { owner, ..<_>::default() }, ..World::admitted(client) };
+            try_to_connect(w, admitted, Connect { client_id: client.into(), ..sessions::durable(false) }).0
+        };
+        let (guest, user) = (connect(&mut w, "guest", Some(ANONYMOUS)), connect(&mut w, "user", Owner::new(7)));
+        (1..=100).for_each(|packet_id| _ = open_handshake(&mut w, user, packet_id, false));
+        let add = |bytes, handshakes| {
+            replica.0.book_stored(B, Stored::default(), Stored { bytes, handshakes, largest: Some(ANONYMOUS) });
+        };
+
+        add(bytes, handshakes);
+        assert_eq!(open_handshake(&mut w, guest, 1, false), ReasonCode::SUCCESS);
+        add(more_bytes, more_handshakes);
+        assert_eq!(open_handshake(&mut w, guest, 2, false), ReasonCode::QUOTA_EXCEEDED);
+        assert_eq!(open_handshake(&mut w, user, 101, false), ReasonCode::SUCCESS, "even with many open ones");
+        w.run(Input::Closed { conn: guest });
+        let guest = connect(&mut w, "guest", Some(ANONYMOUS));
+        assert_eq!(open_handshake(&mut w, guest, 3, true), ReasonCode::UNSPECIFIED_ERROR, "DUP takes no more");
+    }
+}
+
+#[test]
 fn a_client_that_abandons_handshakes_gains_no_room_by_reconnecting() {
     let mut w = World::new();
     let away = sessions::subscriber(&mut w, "t");
