@@ -26,6 +26,7 @@ use rookery_broker::{Mail, Services};
 use rookery_check::history::{Conn, End, Event, Message, Node};
 use tokio::io::{AsyncWrite, DuplexStream};
 
+use crate::operator::{BROKER, NAMESPACE};
 use crate::world::World;
 
 /// Bytes that a connection holds in each direction.
@@ -46,11 +47,21 @@ pub struct Terms {
     pub will: Option<u32>,
     /// The worker that gets the connection. `None`: any.
     pub worker: Option<usize>,
+    /// Whether it sends no credential, and names its broker by the host name instead.
+    pub is_anonymous: bool,
 }
 
 impl Terms {
-    pub const CLEAN: Self =
-        Self { version: Version::V5, clean: true, expiry: 0, keep_alive: 600, window: 0, will: None, worker: None };
+    pub const CLEAN: Self = Self {
+        version: Version::V5,
+        clean: true,
+        expiry: 0,
+        keep_alive: 600,
+        window: 0,
+        will: None,
+        worker: None,
+        is_anonymous: false,
+    };
     pub const KEEP: Self = Self { clean: false, expiry: 3600, ..Self::CLEAN };
 }
 
@@ -162,8 +173,10 @@ impl World {
         self.record(Event::Connect { conn, client: client.to_owned(), node, clean, persistent, keep_alive });
         let mut connect = Connect { clean_start: clean, keep_alive, ..Connect::new(version, client) };
         ask_for_reason_codes(&mut connect);
-        connect.user_name = Some(client.to_owned());
-        connect.password = Some(self.secrets.borrow().credentials[client].token.clone().into());
+        if !terms.is_anonymous {
+            connect.user_name = Some(client.to_owned());
+            connect.password = Some(self.secrets.borrow().credentials[client].token.clone().into());
+        }
         if version == Version::V5 {
             connect.properties.session_expiry = Some(terms.expiry);
             connect.properties.receive_maximum = NonZeroU16::new(terms.window);
@@ -176,7 +189,7 @@ impl World {
             connect.will = Some(Will { qos: QoS::AtLeastOnce, retain: true, topic, payload, delay, properties });
             message
         });
-        let (socket, services) = (self.dial(node, terms.worker), self.serving_at(node));
+        let (socket, services) = (self.dial(node, terms), self.serving_at(node));
         let (session_present, told, subacks, got, is_mute, is_deaf) = Default::default();
         let (unsent, unparsed, subscribing, waiters) = Default::default();
         let (client, phase, is_refused) = (client.to_owned(), Phase::Connecting, socket.is_none());
@@ -219,18 +232,18 @@ impl World {
     }
 
     /// Hands a new connection to a worker, as a listener does.
-    fn dial(&self, node: Node, worker: Option<usize>) -> Option<DuplexStream> {
+    fn dial(&self, node: Node, terms: Terms) -> Option<DuplexStream> {
         let machine = self.machine(node);
         let accepting = Some((machine.administration()?.accepting)()).filter(|all| !all.is_empty())?;
         let mut workers = machine.workers();
         workers.retain(|worker| accepting.iter().any(|it| Arc::ptr_eq(it, &worker.mailbox)));
-        let worker = worker.map_or_else(|| self.rng().pick(&workers), |worker| workers[worker].clone());
+        let worker = terms.worker.map_or_else(|| self.rng().pick(&workers), |worker| workers[worker].clone());
         let (own, served) = tokio::io::duplex(SOCKET_BYTES);
         let (incoming, from) = (Box::new(Incoming::Local(served)), ([192, 0, 2, 1], 1).into());
         worker.mailbox.post(Mail::Adopt {
             incoming,
             from,
-            server_name: None,
+            server_name: terms.is_anonymous.then(|| format!("{BROKER}.{NAMESPACE}.rookery.localhost").into()),
             is_default: false,
             transport: Transport::Tcp,
             spent: Duration::ZERO,

@@ -306,10 +306,14 @@ const NO_RETAINED_DISK: Ending = Ending::with(
     ReasonCode::QUOTA_EXCEEDED,
     "the namespace's retained messages have used up their share of this node's disk",
 );
+const NO_DISK_FOR_ANONYMOUS: Ending = Ending::with(
+    ReasonCode::QUOTA_EXCEEDED,
+    "this node's disk has too little room for more retained messages of anonymous clients",
+);
 
 /// Whether this refusal lasts until retained messages are deleted, or a limit is raised.
 pub(super) fn is_retained_full(why: Ending) -> bool {
-    [RETAINED_FULL, NO_RETAINED_MEMORY, NO_RETAINED_DISK].contains(&why)
+    [RETAINED_FULL, NO_RETAINED_MEMORY, NO_RETAINED_DISK, NO_DISK_FOR_ANONYMOUS].contains(&why)
 }
 
 /// Why a retained message is not kept.
@@ -334,6 +338,7 @@ impl Unkept {
             Self::LimitReached(RetainedFull::Limit) => (DropReason::RetainedFull, RETAINED_FULL),
             Self::LimitReached(RetainedFull::Memory) => (DropReason::RetainedFull, NO_RETAINED_MEMORY),
             Self::LimitReached(RetainedFull::Disk) => (DropReason::RetainedFull, NO_RETAINED_DISK),
+            Self::LimitReached(RetainedFull::DiskForAnonymous) => (DropReason::RetainedFull, NO_DISK_FOR_ANONYMOUS),
             Self::DiskFull => (DropReason::DiskFull, DISK_FULL),
         }
     }

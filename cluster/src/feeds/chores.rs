@@ -98,7 +98,8 @@ pub(super) async fn run(feeds: Feeds) {
                 let has_written = std::mem::replace(&mut last_written, written) != written;
                 config.weigh_unqueued(&feeds.0.pressure, &[disk]);
                 config.sources.set_lag(&config.shards, config.host.lag());
-                if (is_busy || has_written || disk != DiskFill::Room) && !std::mem::replace(&mut looks_at_disk, true) {
+                let may_refuse = disk != DiskFill::Room || config.host.is_disk_short_for_retained();
+                if (is_busy || has_written || may_refuse) && !std::mem::replace(&mut looks_at_disk, true) {
                     running.push(look_at_disk(config.clone()).boxed());
                 }
                 for (shard, replica) in replicas.into_iter().filter(|(shard, _)| config.consensus.status(*shard).leads) {

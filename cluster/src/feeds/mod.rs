@@ -100,6 +100,8 @@ pub trait FeedsHost: Send + Sync + 'static {
     fn unqueued_bytes(&self) -> BTreeMap<BrokerId, u64>;
     /// See [`Store::written`](rookery_storage::retained::store::Store::written).
     fn retained_written(&self) -> watch::Receiver<u64>;
+    /// See [`Store::is_disk_short`](rookery_storage::retained::store::Store::is_disk_short).
+    fn is_disk_short_for_retained(&self) -> bool;
     /// Those of these sessions of a shard that have ended. `None` if no replica answers.
     fn ended(&self, shard: GroupId, sessions: Vec<SessionId>) -> BoxFuture<'_, Option<Vec<SessionId>>>;
 }

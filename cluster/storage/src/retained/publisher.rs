@@ -22,6 +22,9 @@ const VERSION: u8 = 1;
 /// A short hash of an identity. It has 4,096 values, which bounds the memory for a broker's shares.
 pub(super) type Identity = u16;
 
+/// The identity of all anonymous clients.
+pub(super) const ANONYMOUS: Identity = 2;
+
 /// Keeps the lowest bit, so that anonymous clients, the only even owner, collide with nobody.
 fn identity(hash: u64) -> Identity {
     (hash % 4096) as Identity

@@ -172,6 +172,8 @@ pub enum RetainedFull {
     Memory,
     /// The same for the disk.
     Disk,
+    /// The broker's anonymous clients hold more than the disk has free above its low watermark.
+    DiskForAnonymous,
 }
 
 impl Default for Topics {

@@ -8,6 +8,7 @@ use rookery_base::clock::UnixMillis;
 use rookery_base::consensus::BoxFuture;
 use rookery_base::disk::DiskRoom;
 use rookery_base::ids::{BrokerId, GroupId, LogIndex, SessionId};
+use rookery_base::limits::disk_low_watermark;
 use rookery_base::topics::NamedQueue;
 use rookery_broker::budgets::Budgets;
 use rookery_cluster::claims::Claims;
@@ -115,7 +116,9 @@ impl FeedsHost for QueueHost {
         let space = self.stores.upgrade().and_then(|stores| stores.disk.space(&self.data).ok());
         let Some((free, size)) = space else { return DiskFill::Room };
         self.budgets.set_disk_room(DiskRoom { size, free, log: self.log_bytes(), unflushed });
-        DiskFill::of(self.budgets.free_beside_shards(free), size)
+        let free = self.budgets.free_beside_shards(free);
+        self.retained.set_spare_disk(free.saturating_sub(disk_low_watermark(size)));
+        DiskFill::of(free, size)
     }
 
     fn log_bytes(&self) -> u64 {
@@ -141,6 +144,10 @@ impl FeedsHost for QueueHost {
 
     fn retained_written(&self) -> watch::Receiver<u64> {
         self.retained.written()
+    }
+
+    fn is_disk_short_for_retained(&self) -> bool {
+        self.retained.is_disk_short()
     }
 
     fn ended(&self, shard: GroupId, sessions: Vec<SessionId>) -> BoxFuture<'_, Option<Vec<SessionId>>> {

@@ -3,6 +3,8 @@
 use std::path::Path;
 
 use rookery_base::disk::Disk;
+use rookery_proto::admin::access_client::AccessClient;
+use rookery_proto::admin::{Topics, UpdateAccessRequest};
 
 use super::*;
 use crate::operator::{BROKER, NAMESPACE};
@@ -21,6 +23,19 @@ impl Scene {
             message
         };
         (0..count).map(one).collect()
+    }
+
+    /// Lets anonymous clients publish, and connects one.
+    fn anonymous(&self, client: &str, node: Node) -> Conn {
+        let request = UpdateAccessRequest {
+            namespace: NAMESPACE.to_owned(),
+            broker: BROKER.to_owned(),
+            anonymous_topics: Some(Topics { publish: vec!["#".to_owned()], ..Topics::default() }),
+            ..UpdateAccessRequest::default()
+        };
+        let update = async |api, request| AccessClient::new(api).update(request).await;
+        self.done(async move |world| world.call(node, request, update).await.map(drop));
+        self.admitted(client, node, Terms { is_anonymous: true, ..Terms::CLEAN })
     }
 
     /// The shard's leader counts them.
@@ -175,6 +190,33 @@ fn queues_are_emptied_while_all_disks_are_at_their_reserve() {
         s.disconnect(s.resumes_to("kay", B, &messages));
         s.resumes_to("kay", C, &[]);
         disks.iter().for_each(|disk| disk.set_capacity(None));
+        s.end();
+    });
+}
+
+#[test]
+fn anonymous_retained_messages_are_refused_before_a_small_disk_refuses_their_broker() {
+    scene(|s| {
+        let (guest, device, disk) = (s.anonymous("bob", A), s.up("ann", A), s.machine(A).disk.clone());
+        let is_retained = |conn, topic: &str| {
+            let message = s.publish_sized(conn, topic, 100_000, true);
+            s.must("it is answered", 1000, || s.answer(message).is_some());
+            s.run(200);
+            s.accepted(&[message])
+        };
+        disk.set_capacity(Some(u64::MAX));
+        let (free, size) = disk.space(Path::new("/")).expect("its space");
+        // The low watermark of a small disk is three eighths of it.
+        disk.set_capacity(Some((size - free + 3_000_000) / 5 * 8));
+        let retained = (10..99).take_while(|n| is_retained(guest, &format!("guest/{n}"))).count();
+        s.run(2000);
+        assert!(is_retained(device, "device"), "after {retained} anonymous messages");
+        assert!((12..20).contains(&retained), "{retained} messages are not half of the room");
+        assert!(is_retained(guest, "guest/10"), "it replaces a message");
+        s.run(3000);
+        disk.set_capacity(None);
+        s.run(2000);
+        assert!(is_retained(guest, "guest/99"), "the node has noticed the new room");
         s.end();
     });
 }

@@ -32,7 +32,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -140,6 +140,8 @@ struct Shared {
     wake: Condvar,
     /// See [`Store::written`].
     written: watch::Sender<u64>,
+    /// See [`Store::set_spare_disk`].
+    spare_disk: AtomicU64,
     sound: AtomicBool,
     complete: AtomicBool,
     /// The cluster's time when the node last had all messages.
@@ -205,6 +207,7 @@ impl Store {
             queue: Mutex::default(),
             wake: Condvar::new(),
             written: watch::Sender::new(0),
+            spare_disk: AtomicU64::new(u64::MAX),
             sound: AtomicBool::new(opened.caught_up.is_some() && !opened.damaged),
             complete: AtomicBool::new(false),
             caught_up: Mutex::new(opened.caught_up),
@@ -244,6 +247,16 @@ impl Store {
         self.shared.table.write().assign(broker, namespace);
     }
 
+    /// Sets how many bytes the disk has free above its low watermark.
+    pub fn set_spare_disk(&self, bytes: u64) {
+        self.shared.spare_disk.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Whether messages may be refused because of that number.
+    pub fn is_disk_short(&self) -> bool {
+        self.shared.table.read().is_disk_short(self.shared.spare_disk.load(Ordering::Relaxed))
+    }
+
     /// Checks that the broker may store this message. Its first bytes are the encoded [`Publisher`](super::Publisher).
     /// Under a ceiling, the caller's `unstored` messages count too, and this one is added to them.
     ///
@@ -261,6 +274,7 @@ impl Store {
         let room = |bounds| table.room(broker, topic, message.len(), bounds);
         // Far from the limits, the publisher does not matter.
         room(Bounds { leaves_reserve: true, ..bounds }).or_else(|_| room(table.bounds_for(broker, message, bounds)))?;
+        table.room_on_disk(broker, topic, message, self.shared.spare_disk.load(Ordering::Relaxed))?;
         if bounds.messages_ceiling.min(bounds.bytes_ceiling) < usize::MAX {
             unstored.lock().add(&table, broker, topic, message.len(), bounds)?;
         }

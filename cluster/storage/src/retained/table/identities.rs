@@ -1,11 +1,15 @@
 //! Shares a broker's limits of retained messages between its identities. [`Holdings`] has the rule.
 
 use rookery_base::ids::BrokerId;
+use rookery_base::limits::SMALL_BROKER_BYTES;
 use rookery_base::quota::Holdings;
 
-use super::{Bounds, Table};
-use crate::retained::publisher::{Identity, Publisher};
+use super::{Bounds, RECORD_BYTES, RetainedFull, Table, Totals};
+use crate::retained::publisher::{ANONYMOUS, Identity, Publisher};
 use crate::retained::slot::Slot;
+
+/// Anonymous clients of a broker may retain so much on any disk. That alone does not get the broker refused early.
+const ANONYMOUS_FLOOR: u64 = SMALL_BROKER_BYTES / 2;
 
 /// What each identity of a broker has retained.
 #[derive(Clone, Debug, Default)]
@@ -51,5 +55,59 @@ impl Table {
             leaves_reserve,
             ..bounds
         }
+    }
+
+    /// Whether [`Table::room_on_disk`] may refuse anything.
+    pub(in crate::retained) fn is_disk_short(&self, spare: u64) -> bool {
+        spare < self.totals.disk as u64
+    }
+
+    /// Checks that a broker's anonymous clients hold no more than the `spare` bytes above the disk's low watermark.
+    /// Otherwise they could take the disk to it, where the whole broker is refused.
+    pub(in crate::retained) fn room_on_disk(
+        &self,
+        broker: BrokerId,
+        topic: &str,
+        message: &[u8],
+        spare: u64,
+    ) -> Result<(), RetainedFull> {
+        if !self.is_disk_short(spare) || Publisher::identity_in(message) != Some(ANONYMOUS) {
+            return Ok(());
+        }
+        let Some(Identities { messages, bytes }) = self.brokers.get(&broker).map(|it| &it.identities) else {
+            return Ok(());
+        };
+        let held = bytes.amount(ANONYMOUS) + messages.amount(ANONYMOUS) * RECORD_BYTES as u64;
+        let grows =
+            || Totals::of(topic, Some(message.len())).disk > Totals::of_slot(topic, self.slot(broker, topic)).disk;
+        if held > spare.max(ANONYMOUS_FLOOR) && grows() { Err(RetainedFull::DiskForAnonymous) } else { Ok(()) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::BytesMut;
+    use rookery_base::clock::Moment;
+
+    use super::*;
+    use crate::retained::tests::{put, stamp};
+    use crate::retained::{Record, Source};
+
+    /// How many messages of 100 kB an identity can retain, up to 30, while the disk has `spare` bytes.
+    fn fill(owner: Identity, spare: u64) -> usize {
+        let (mut table, mut message) = (Table::default(), BytesMut::new());
+        Publisher::of("c").owned_by(u64::from(owner).try_into().ok()).encode(&mut message);
+        message.resize(100_000, 0);
+        let record = Record { message: Some(message.clone().freeze()), ..put(stamp(0, 1), "") };
+        let stores = |topic: &String| {
+            table.room_on_disk(BrokerId(1), topic, &message, spare).is_ok()
+                && table.merge(Moment::default(), BrokerId(1), topic, record.clone(), Source::Published)
+        };
+        (0..30).map(|n| n.to_string()).take_while(stores).count()
+    }
+
+    #[test]
+    fn only_anonymous_clients_stop_at_the_spare_room_and_they_always_have_a_floor() {
+        assert_eq!([fill(ANONYMOUS, 1_950_000), fill(ANONYMOUS, 0), fill(7, 0)], [20, 6, 30]);
     }
 }
