@@ -172,7 +172,7 @@ pub enum RetainedFull {
     Memory,
     /// The same for the disk.
     Disk,
-    /// The broker's anonymous clients hold more than the disk has free above its low watermark.
+    /// The broker's anonymous clients hold more than a third of the free space above the disk's low watermark.
     DiskForAnonymous,
 }
 

@@ -211,7 +211,7 @@ fn anonymous_retained_messages_are_refused_before_a_small_disk_refuses_their_bro
         let retained = (10..99).take_while(|n| is_retained(guest, &format!("guest/{n}"))).count();
         s.run(2000);
         assert!(is_retained(device, "device"), "after {retained} anonymous messages");
-        assert!((12..20).contains(&retained), "{retained} messages are not half of the room");
+        assert!((6..11).contains(&retained), "{retained} messages are not a quarter of the room");
         assert!(is_retained(guest, "guest/10"), "it replaces a message");
         s.run(3000);
         disk.set_capacity(None);

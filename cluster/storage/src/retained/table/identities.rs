@@ -10,6 +10,9 @@ use crate::retained::slot::Slot;
 
 /// Anonymous clients of a broker may retain so much on any disk. That alone does not get the broker refused early.
 const ANONYMOUS_FLOOR: u64 = SMALL_BROKER_BYTES / 2;
+/// Messages that are replaced again and again need so many times their size in free space: for obsolete records, for the
+/// copy that a rewrite makes, and for what arrives meanwhile.
+const REWRITE_FACTOR: u64 = 3;
 
 /// What each identity of a broker has retained.
 #[derive(Clone, Debug, Default)]
@@ -59,10 +62,10 @@ impl Table {
 
     /// Whether [`Table::room_on_disk`] may refuse anything.
     pub(in crate::retained) fn is_disk_short(&self, spare: u64) -> bool {
-        spare < self.totals.disk as u64
+        spare / REWRITE_FACTOR < self.totals.disk as u64
     }
 
-    /// Checks that a broker's anonymous clients hold no more than the `spare` bytes above the disk's low watermark.
+    /// Checks that a broker's anonymous clients can replace their messages within the `spare` bytes above the disk's low watermark.
     /// Otherwise they could take the disk to it, where the whole broker is refused.
     pub(in crate::retained) fn room_on_disk(
         &self,
@@ -80,7 +83,11 @@ impl Table {
         let held = bytes.amount(ANONYMOUS) + messages.amount(ANONYMOUS) * RECORD_BYTES as u64;
         let grows =
             || Totals::of(topic, Some(message.len())).disk > Totals::of_slot(topic, self.slot(broker, topic)).disk;
-        if held > spare.max(ANONYMOUS_FLOOR) && grows() { Err(RetainedFull::DiskForAnonymous) } else { Ok(()) }
+        if held > ANONYMOUS_FLOOR.max(spare / REWRITE_FACTOR) && grows() {
+            Err(RetainedFull::DiskForAnonymous)
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -107,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn only_anonymous_clients_stop_at_the_spare_room_and_they_always_have_a_floor() {
-        assert_eq!([fill(ANONYMOUS, 1_950_000), fill(ANONYMOUS, 0), fill(7, 0)], [20, 6, 30]);
+    fn only_anonymous_clients_stop_at_a_third_of_the_spare_room_and_they_always_have_a_floor() {
+        assert_eq!([fill(ANONYMOUS, 5_850_000), fill(ANONYMOUS, 0), fill(7, 0)], [20, 6, 30]);
     }
 }
