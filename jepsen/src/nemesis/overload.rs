@@ -26,7 +26,8 @@ impl Nemesis<'_> {
 
         let fault = self.begin(kind, Hit { nodes, effect: Effect::Unreliable, detail: String::new() });
         let record = |measurement| {
-            if let Measurement::Level(Level { offered, begun, useful }) = measurement {
+            if let Measurement::Level(level) | Measurement::Repeated(level) = measurement {
+                let Level { offered, begun, useful } = level;
                 eprintln!("{:10}offered {offered:.0}/s, begun {begun:.0}/s, useful {useful:.0}/s", "");
             }
             self.history.record(Event::Measured { fault, measurement });

@@ -161,6 +161,11 @@ impl Experiment<'_> {
         while let Some(offered) = ramp.next_doubling() {
             ramp.measured(measure(Pace::PerSecond(offered), time).await);
         }
+        if let Some(offered) = ramp.best_load() {
+            let level = demand.measure(Pace::PerSecond(offered), time.max(self.hold)).await;
+            (self.record)(Measurement::Repeated(level));
+            ramp.repeated(level.useful);
+        }
         self.peak.notify_one();
         while let Some(offered) = ramp.next_highest() {
             ramp.measured(measure(Pace::PerSecond(offered), self.hold).await);

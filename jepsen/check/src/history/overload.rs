@@ -12,6 +12,14 @@ pub const QUIET_PREFIX: &str = "quiet-";
 /// The highest load, as a multiple of the most useful work before it.
 pub const HIGHEST: f64 = 10.0;
 
+/// The best of several results owes at most this share to chance. If a repetition falls further, the broker has collapsed.
+const MOST_CHANCE: f64 = 0.2;
+
+/// The useful work that counts for the best level, after its load was offered again.
+pub fn confirmed(best: f64, repeated: f64) -> f64 {
+    repeated.max(best * (1.0 - MOST_CHANCE))
+}
+
 /// The throughput at one level of load, in operations a second.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Level {
@@ -47,6 +55,8 @@ impl Usage {
 pub enum Measurement {
     /// The last level of a fault is ten times the capacity.
     Level(Level),
+    /// The load of the best level so far was offered again, and this result [corrects](confirmed) that level.
+    Repeated(Level),
     /// An impatient fleet returned at once, and `served` of it were connected after `took`. With long timeouts it needs
     /// `patient`: at once or in turns, whichever is faster.
     Return { devices: usize, served: usize, took: Time, patient: Time },

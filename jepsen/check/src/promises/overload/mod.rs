@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{Finding, RECOVERY};
 use crate::facts::Facts;
 use crate::faults::{Span, family};
-use crate::history::overload::{FAMILY, HIGHEST, Level, Measurement, QUIET_PREFIX, Usage};
+use crate::history::overload::{FAMILY, HIGHEST, Level, Measurement, QUIET_PREFIX, Usage, confirmed};
 use crate::history::{Effect, Entry, Event, SECOND, Time};
 
 /// The share of the peak throughput that must remain at ten times the capacity.
@@ -177,6 +177,11 @@ impl Trial {
     fn measure(&mut self, measurement: &Measurement, position: usize) {
         match *measurement {
             Measurement::Level(level) => self.levels.push(level),
+            Measurement::Repeated(level) => {
+                if let Some(best) = self.levels.iter_mut().max_by(|a, b| a.useful.total_cmp(&b.useful)) {
+                    *best = Level { useful: confirmed(best.useful, level.useful), ..level };
+                }
+            }
             Measurement::Return { devices, served, took, .. } if served < devices => {
                 self.add(Bar::Return, false, format!("{served} of {devices} in {:.0} s", seconds(took)), position);
             }

@@ -49,6 +49,19 @@ fn useful_work_at_the_last_level_is_compared_with_the_peak() {
 }
 
 #[test]
+fn a_repetition_corrects_only_the_best_level_and_lowers_it_by_at_most_a_fifth() {
+    let found = |first, best, repeated| {
+        let [first, best, highest] = levels([first, best, 80.0]);
+        let repeated = Measurement::Repeated(Level { offered: 1000.0, begun: 1000.0, useful: repeated });
+        Overloaded::new().found_with([first, best, repeated, highest])
+    };
+    assert_eq!(found(50.0, 120.0, 100.0), NOTHING);
+    assert_eq!(found(50.0, 120.0, 101.0), ["collapse"]);
+    assert_eq!(found(101.0, 120.0, 90.0), ["collapse"]);
+    assert_eq!(found(50.0, 130.0, 80.0), ["collapse"], "the broker has not recovered for the repetition");
+}
+
+#[test]
 fn a_whole_fleet_must_return_in_time() {
     let found = |served, seconds| {
         let fleet = Measurement::Return { devices: 100, served, took: seconds * SECOND, patient: 20 * SECOND };
