@@ -217,6 +217,8 @@ pub const SESSION_BYTES_ON_FULL_DISK: usize = 16 << 20;
 /// When a disk runs low, the brokers that store the most are refused first. Brokers that store less than this many
 /// bytes are refused only when the disk has reached its reserve.
 pub const SMALL_BROKER_BYTES: u64 = 1 << 20;
+/// On any disk, a broker's anonymous clients may queue this many bytes, and retain as many.
+pub const ANONYMOUS_BYTES: u64 = SMALL_BROKER_BYTES / 2;
 /// A worker remembers at least so many open QoS 2 handshakes of a broker's publishers, and at most twice as many.
 pub const DELIVERED_HANDSHAKES: usize = 1 << 15;
 /// Revoked credentials of one broker.

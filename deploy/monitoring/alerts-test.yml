@@ -212,7 +212,7 @@ tests:
           - exp_labels: {severity: warning, instance: a, bottleneck: disk, namespace: fleet, broker: b2}
             exp_annotations:
               summary: "Broker b2 in fleet overloads a. Bottleneck: disk"
-              description: Its clients are slowed down. `rookery cluster status` names the broker and the saturated nodes.
+              description: Its clients are slowed down or refused. `rookery cluster status` names the broker and the nodes.
 
   - name: a move has an obstacle, and then stays in its second pause
     interval: 1m

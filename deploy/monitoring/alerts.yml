@@ -91,7 +91,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Broker {{ $labels.broker }} in {{ $labels.namespace }} overloads {{ $labels.instance }}. Bottleneck: {{ $labels.bottleneck }}"
-          description: Its clients are slowed down. `rookery cluster status` names the broker and the saturated nodes.
+          description: Its clients are slowed down or refused. `rookery cluster status` names the broker and the nodes.
 
       - alert: RookeryDiskNearlyFull
         expr: rookery_overloaded{bottleneck="disk_space"} == 1

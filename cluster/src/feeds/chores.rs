@@ -26,7 +26,7 @@ use tokio::time::sleep;
 use super::pressure::Fullness;
 use super::replica::Replica;
 use super::usage::ShardUsage;
-use super::{DiskFill, Feeds, FeedsConfig, named, owner_rights};
+use super::{DiskFill, Feeds, FeedsConfig, OwnDisk, named, owner_rights};
 
 /// Time between two rounds while queues change, and otherwise.
 const BUSY_EVERY: Duration = Duration::from_millis(250);
@@ -59,7 +59,7 @@ struct Memory {
 
 enum Done {
     Shard(GroupId, Memory),
-    Disk(DiskFill),
+    Disk(OwnDisk),
 }
 
 /// Runs for ever.
@@ -75,12 +75,12 @@ pub(super) async fn run(feeds: Feeds) {
         tokio::select! {
             Some(done) = running.next() => match done {
                 Done::Shard(shard, memory) => _ = idle.insert(shard, memory),
-                Done::Disk(fill) => {
-                    if std::mem::replace(&mut disk, fill) != fill {
-                        log_disk(fill);
+                Done::Disk(own) => {
+                    if std::mem::replace(&mut disk, own.fill) != own.fill {
+                        log_disk(own.fill);
                     }
                     looks_at_disk = false;
-                    feeds.set_disk_fill(fill);
+                    feeds.set_own_disk(own);
                 }
             },
             // Retained messages or the log can fill a small disk between two rounds.
@@ -98,7 +98,9 @@ pub(super) async fn run(feeds: Feeds) {
                 let has_written = std::mem::replace(&mut last_written, written) != written;
                 config.weigh_unqueued(&feeds.0.pressure, &[disk]);
                 config.sources.set_lag(&config.shards, config.host.lag());
-                let may_refuse = disk != DiskFill::Room || config.host.is_disk_short_for_retained();
+                let may_refuse = disk != DiskFill::Room
+                    || config.host.is_disk_short_for_retained()
+                    || feeds.0.pressure.lock().is_any_disk_short();
                 if (is_busy || has_written || may_refuse) && !std::mem::replace(&mut looks_at_disk, true) {
                     running.push(look_at_disk(config.clone()).boxed());
                 }

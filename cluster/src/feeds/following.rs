@@ -7,7 +7,7 @@ use rookery_shard::worker_api::{Consumer, ConsumerOrder, FeedOrder, Holder, Inte
 use rookery_shard::{Demand, FilterChange};
 
 use super::consumers::Consumers;
-use super::pressure::Disks;
+use super::disks::Disks;
 use super::wire::{Cursor, FRAME_BYTES, Filter, Request};
 
 /// So many requests to close a feed may wait for another request.

@@ -17,8 +17,9 @@ use rookery_shard::worker_api::{
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::{sleep, timeout};
 
+use super::disks::Disks;
 use super::following::{Following, OutOfOrder};
-use super::pressure::{Disks, Pressure};
+use super::pressure::Pressure;
 use super::source::until_leader;
 use super::wire::{Announced, Filter, Reply, Request};
 use super::{DiskFill, FeedsConfig, service};

@@ -10,6 +10,7 @@ mod appends;
 mod backlogs;
 mod chores;
 mod consumers;
+mod disks;
 mod dispatch;
 mod expected;
 mod following;
@@ -57,12 +58,14 @@ use tokio::task::JoinSet;
 
 use self::appender::Appender;
 pub use self::backlogs::{BacklogEntry, BacklogHead, LastDrop, Retried, SharedBacklog};
+use self::disks::Disks;
+pub use self::disks::{DiskFill, OwnDisk};
 pub use self::inspect::{MessagesCursor, MessagesPart, copy_messages, with_dates};
 pub use self::link::Expected;
 use self::link::Link;
 pub use self::pins::{PinError, PinId, PinStep};
-pub use self::pressure::{BrokerQueueLimits, DiskFill};
-use self::pressure::{Disks, Pressure};
+pub use self::pressure::BrokerQueueLimits;
+use self::pressure::Pressure;
 pub use self::replica::{OnApplied, Replica, Sources};
 pub use self::service::add_service_to;
 use crate::control::SharedMeta;
@@ -91,7 +94,7 @@ pub trait FeedsHost: Send + Sync + 'static {
     /// See [`Store::lag`](rookery_storage::retained::store::Store::lag).
     fn lag(&self) -> Lag;
     /// How full the disk is. The node admits sessions by the same measurement. Blocks.
-    fn measure_disk(&self) -> DiskFill;
+    fn measure_disk(&self) -> OwnDisk;
     /// The size of the log of this node's shards.
     fn log_bytes(&self) -> u64;
     /// Changes whenever that log has begun another segment.
@@ -148,10 +151,10 @@ impl FeedsConfig {
         pressure.take_refusals().into_iter().for_each(|it| self.post_to_all(&FeedEvent::Refusals(it.into())));
     }
 
-    /// While a disk is low, retained messages count in the choice of the brokers that are refused. `reported` is
+    /// While a disk is short, retained messages count in the choice of the brokers that are refused. `reported` is
     /// the state of disks that `pressure` may not know yet.
     fn weigh_unqueued(&self, pressure: &Mutex<Pressure>, reported: &[DiskFill]) {
-        if reported.contains(&DiskFill::Low) || pressure.lock().is_any_disk_low() {
+        if reported.contains(&DiskFill::Low) || pressure.lock().is_any_disk_short() {
             let unqueued = self.host.unqueued_bytes();
             self.press(pressure, |it| it.on_unqueued(unqueued));
         }
@@ -295,10 +298,19 @@ impl Feeds {
         self.0.pressure.lock().stored_bytes(unqueued)
     }
 
-    fn set_disk_fill(&self, fill: DiskFill) {
+    /// The brokers whose anonymous queues have used up their part of this node's disk.
+    pub fn anonymous_without_disk(&self) -> Vec<BrokerId> {
+        self.0.pressure.lock().anonymous_without_disk()
+    }
+
+    fn set_own_disk(&self, disk: OwnDisk) {
         let Inner { config, links, pressure, .. } = &*self.0;
+        let fill = disk.fill;
+        // The disk of a node without replicas says nothing about the room for queues.
+        let has_queues = config.shards.iter().any(|shard| config.sources.replica(*shard).is_some());
+        let disk = if has_queues { disk } else { OwnDisk { spare: u64::MAX, ..disk } };
         config.weigh_unqueued(pressure, &[fill]);
-        config.press(pressure, |it| it.on_own_disk(fill));
+        config.press(pressure, |it| it.on_own_disk(disk));
         for (shard, link) in links {
             link.set_disk_fill(Disks::of_node(fill, config.sources.replica(*shard).is_some(), config.meta.level()));
         }

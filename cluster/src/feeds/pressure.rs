@@ -3,13 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rookery_base::ids::{BrokerId, GroupId, LogIndex};
-use rookery_base::level::Level;
-use rookery_base::limits::{SMALL_BROKER_BYTES, disk_low_watermark, disk_reserve};
+use rookery_base::limits::{ANONYMOUS_BYTES, SMALL_BROKER_BYTES};
 use rookery_base::quota::counted_part;
-use rookery_shard::worker_api::Refusals;
+use rookery_shard::worker_api::{ANONYMOUS, Refusals};
 use rookery_shard::{BrokerFill, QueueLimits, QueueSize, ShardCeiling, ShortOwner, Total, WhenFull};
-use serde::{Deserialize, Serialize};
 
+use super::disks::{DiskFill, Disks, OwnDisk};
 use super::usage::BrokerUsage;
 
 /// Stands among the shards for the disks that only retained messages need. No queue is in this group.
@@ -48,71 +47,33 @@ pub(super) struct BrokerRoom {
     pub total: Total,
 }
 
-/// How full a disk is. That decides which brokers may still queue or retain messages on it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum DiskFill {
-    /// All brokers may.
-    #[default]
-    Room,
-    /// The brokers that store the most are refused, which leaves the remaining room to the others.
-    Low,
-    /// Only the reserve is left, so all brokers are refused.
-    Full,
-}
-
-impl DiskFill {
-    /// For a disk of `size` bytes, of which so many are `free`.
-    pub fn of(free: u64, size: u64) -> Self {
-        match free {
-            _ if free < disk_reserve(size) => Self::Full,
-            _ if free < disk_low_watermark(size) => Self::Low,
-            _ => Self::Room,
-        }
-    }
-}
-
-/// The fullest disks of some nodes, as they matter to one shard.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Disks {
-    /// Of the nodes with a replica of the shard. These store its queues, and retained messages.
-    pub replicas: DiskFill,
-    /// Of the other nodes, which store retained messages too.
-    pub others: DiskFill,
-}
-
-impl Disks {
-    /// The disk of one node.
-    pub(super) fn of_node(fill: DiskFill, has_replica: bool, level: Level) -> Self {
-        match has_replica {
-            true => Self { replicas: fill, others: DiskFill::Room },
-            false if level >= Level::ALL_DISKS => Self { replicas: DiskFill::Room, others: fill },
-            false => Self::default(),
-        }
-    }
-
-    pub(super) fn fullest(self, other: Self) -> Self {
-        Self { replicas: self.replicas.max(other.replicas), others: self.others.max(other.others) }
-    }
-}
-
 #[derive(Debug, Default)]
 pub(super) struct Pressure {
-    own_disk: DiskFill,
+    own_disk: OwnDisk,
     /// Each shard's last report of [`Disks::others`].
     other_disks: BTreeMap<GroupId, DiskFill>,
     /// Only brokers and shards with messages.
     usage: BTreeMap<BrokerId, BTreeMap<GroupId, BrokerUsage>>,
     /// Only brokers for which it is not the default.
     fills: BTreeMap<BrokerId, Fullness>,
-    /// The bytes of each broker's retained messages, sessions and ingests. Kept up to date only while a disk is low.
+    /// The bytes in each broker's anonymous queues, if they reach [`ANONYMOUS_BYTES`].
+    anonymous: BTreeMap<BrokerId, u64>,
+    /// The brokers whose anonymous queues have used up their part of this node's disk.
+    anonymous_fills: BTreeMap<BrokerId, BrokerFill>,
+    /// The bytes of each broker's retained messages, sessions and ingests. Kept up to date only while a disk is short.
     unqueued: BTreeMap<BrokerId, u64>,
     refusals: Refusals,
     has_changed: bool,
 }
 
 impl Pressure {
-    fn fill(&self, broker: BrokerId) -> BrokerFill {
-        self.fills.get(&broker).copied().unwrap_or_default().fill
+    /// Anonymous queues that have used up their part of the disk are treated as if they had filled their broker.
+    fn fullness(&self, broker: BrokerId) -> Fullness {
+        let own = self.fills.get(&broker).copied().unwrap_or_default();
+        match self.anonymous_fills.get(&broker) {
+            Some(&fill) if own.fill == BrokerFill::Room => Fullness { fill, filled_by: Some(ANONYMOUS.into()) },
+            _ => own,
+        }
     }
 
     /// The broker's room for a command to `shard`. `shards` is the number of all shards.
@@ -123,17 +84,25 @@ impl Pressure {
         shard: GroupId,
         shards: usize,
     ) -> BrokerRoom {
-        let filled_by = self.fills.get(&broker).filter(|it| it.fill != BrokerFill::Room).and_then(|it| it.filled_by);
+        let Fullness { fill, filled_by } = self.fullness(broker);
+        let filled_by = if fill == BrokerFill::Room { None } else { filled_by };
         let of_shard = |ceiling| ShardCeiling::new(ceiling, self.held_outside(broker, shard), shards);
         let overshoot = |owner| self.identities(broker).get(&owner).copied().unwrap_or_default() - limits.total;
         let raised = limits.ceiling.zip(filled_by).map(|(ceiling, owner)| ceiling + overshoot(owner));
         let total = Total { ceiling: limits.ceiling.map(of_shard), filled_by, ceiling_of_others: raised.map(of_shard) };
-        BrokerRoom { each: limits.each, fill: self.fill(broker), total }
+        BrokerRoom { each: limits.each, fill, total }
     }
 
     /// Lists a broker if its queues are full, or if one identity has used half of its limit.
     pub(super) fn fills(&self) -> BTreeMap<BrokerId, Fullness> {
-        self.fills.clone()
+        let brokers = self.fills.keys().chain(self.anonymous_fills.keys());
+        brokers.map(|broker| (*broker, self.fullness(*broker))).collect()
+    }
+
+    /// The brokers whose anonymous queues have used up their part of this node's disk.
+    pub(super) fn anonymous_without_disk(&self) -> Vec<BrokerId> {
+        let is_enforced = |broker: &BrokerId| self.fullness(*broker).filled_by == Some(ANONYMOUS.into());
+        self.anonymous_fills.keys().copied().filter(is_enforced).collect()
     }
 
     /// Takes a shard's report of usage.
@@ -156,12 +125,18 @@ impl Pressure {
     /// The limits of any broker may have changed.
     pub(super) fn on_limits(&mut self, limits: impl Fn(BrokerId) -> BrokerQueueLimits) {
         Vec::from_iter(self.usage.keys().copied()).into_iter().for_each(|broker| self.compare(broker, limits(broker)));
+        self.find_large_brokers();
     }
 
     /// Drops the empty and outdated reports, and compares the rest with the limit.
     fn compare(&mut self, broker: BrokerId, limits: BrokerQueueLimits) {
         let shards = self.usage.entry(broker).or_default();
         shards.retain(|_, usage| usage.size.messages > 0 && usage.step >= limits.last_pause);
+        let anonymous = shards.values().filter_map(|usage| usage.largest.get(&ANONYMOUS.into()));
+        match anonymous.map(|size| size.bytes).sum() {
+            bytes @ ANONYMOUS_BYTES.. => self.anonymous.insert(broker, bytes),
+            _ => self.anonymous.remove(&broker),
+        };
         if shards.is_empty() {
             self.usage.remove(&broker);
         }
@@ -218,17 +193,31 @@ impl Pressure {
         unqueued
     }
 
-    /// A broker is large if it stores at least the average of the brokers that store anything.
+    /// A low disk refuses the brokers that store at least the average. Their anonymous queues are full before that.
     fn find_large_brokers(&mut self) {
         let mut large = BTreeSet::new();
-        if self.is_any_disk_low() {
+        self.anonymous_fills.clear();
+        if self.is_any_disk_short() {
             let held = self.stored_bytes(self.unqueued.clone());
             let average = held.values().sum::<u64>() / held.len().max(1) as u64;
-            large
-                .extend(held.into_iter().filter(|(_, bytes)| *bytes >= average.max(SMALL_BROKER_BYTES)).map(|it| it.0));
+            for (broker, bytes) in held.into_iter().filter(|(_, bytes)| *bytes >= average) {
+                if self.is_any_disk_low() && bytes >= SMALL_BROKER_BYTES {
+                    large.insert(broker);
+                }
+                match self.anonymous_fill(broker) {
+                    BrokerFill::Room => {}
+                    fill => _ = self.anonymous_fills.insert(broker, fill),
+                }
+            }
         }
         self.has_changed |= large != self.refusals.large_brokers;
         self.refusals.large_brokers = large;
+    }
+
+    /// Anonymous queues must leave as much free above the disk's low watermark as they hold.
+    fn anonymous_fill(&self, broker: BrokerId) -> BrokerFill {
+        let held = QueueSize { messages: 0, bytes: self.anonymous.get(&broker).copied().unwrap_or(0) };
+        BrokerFill::of(held, QueueSize { messages: u64::MAX, bytes: self.own_disk.spare.max(ANONYMOUS_BYTES) })
     }
 
     /// The shards that refuse the messages of any broker.
@@ -258,25 +247,31 @@ impl Pressure {
     }
 
     pub(super) fn own_disk(&self) -> DiskFill {
-        self.own_disk
+        self.own_disk.fill
     }
 
     /// Takes the state of this node's disk, which has retained messages even if it has no replica of a shard.
-    pub(super) fn on_own_disk(&mut self, fill: DiskFill) {
-        self.own_disk = fill;
+    pub(super) fn on_own_disk(&mut self, disk: OwnDisk) {
+        self.own_disk = disk;
         self.update_retaining();
+        self.find_large_brokers();
     }
 
     fn update_retaining(&mut self) {
-        self.on_disk(RETAINING, self.other_disks.values().copied().fold(self.own_disk, DiskFill::max));
+        self.on_disk(RETAINING, self.other_disks.values().copied().fold(self.own_disk.fill, DiskFill::max));
     }
 
     pub(super) fn is_any_disk_full(&self) -> bool {
         self.refusals.is_any_disk_full()
     }
 
-    pub(super) fn is_any_disk_low(&self) -> bool {
+    fn is_any_disk_low(&self) -> bool {
         !self.refusals.low_shards.is_empty()
+    }
+
+    /// Whether it matters which brokers store the most, or may matter soon.
+    pub(super) fn is_any_disk_short(&self) -> bool {
+        self.is_any_disk_low() || self.anonymous.values().any(|bytes| *bytes >= self.own_disk.spare / 2)
     }
 
     /// Takes the bytes of each broker's retained messages, sessions and ingests.
@@ -298,8 +293,6 @@ fn set<T: Ord>(members: &mut BTreeSet<T>, member: T, is_in: bool) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use rookery_shard::worker_api::ANONYMOUS;
-
     use super::*;
 
     const MIB: u64 = 1 << 20;
@@ -340,12 +333,47 @@ mod tests {
         assert_eq!(pressure.take_refusals(), Some(Refusals::default()));
     }
 
+    fn holds_anonymously(pressure: &mut Pressure, broker: u128, bytes: u64) {
+        let size = QueueSize { messages: 1, bytes };
+        let usage = BrokerUsage { largest: [(ANONYMOUS.into(), size)].into(), ..size.into() };
+        let total = QueueSize { messages: u64::MAX, bytes: u64::MAX };
+        let limits = BrokerQueueLimits { total, ..<_>::default() };
+        pressure.on_usage(SHARD, (vec![(BrokerId(broker), usage)], false), |_| limits);
+    }
+
+    #[test]
+    fn anonymous_queues_are_full_when_they_hold_more_than_the_disk_can_spare() {
+        let fullness = |bytes, spare| {
+            let mut pressure = Pressure::default();
+            holds_anonymously(&mut pressure, 1, bytes);
+            pressure.on_own_disk(OwnDisk { fill: DiskFill::Room, spare });
+            assert_eq!(refused(&pressure), [0; 0]);
+            pressure.fills().remove(&BrokerId(1))
+        };
+        let filled = |fill| Some(Fullness { fill, filled_by: Some(ANONYMOUS.into()) });
+        assert_eq!(fullness(79 * MIB, 80 * MIB), None);
+        assert_eq!(fullness(80 * MIB, 80 * MIB), filled(BrokerFill::Full));
+        assert_eq!(fullness(90 * MIB, 80 * MIB), filled(BrokerFill::Overfull));
+        assert_eq!(fullness(ANONYMOUS_BYTES - 1, 0), None);
+    }
+
+    #[test]
+    fn a_broker_that_fills_the_disk_takes_no_room_from_the_anonymous_queues_of_a_smaller_one() {
+        let mut pressure = Pressure::default();
+        holds_anonymously(&mut pressure, 1, 10 * MIB);
+        holds(&mut pressure, 2, 900 * MIB);
+        pressure.on_own_disk(OwnDisk { fill: DiskFill::Room, spare: MIB });
+        assert_eq!(pressure.anonymous_without_disk(), []);
+        holds(&mut pressure, 2, 0);
+        assert_eq!(pressure.anonymous_without_disk(), [BrokerId(1)]);
+    }
+
     #[test]
     fn retained_and_queued_bytes_count_together() {
         let mut pressure = Pressure::default();
         holds(&mut pressure, 1, 30 * MIB);
         holds(&mut pressure, 2, 20 * MIB);
-        pressure.on_own_disk(DiskFill::Low);
+        pressure.on_own_disk(OwnDisk { fill: DiskFill::Low, spare: 0 });
         pressure.on_unqueued([(BrokerId(2), 30 * MIB), (BrokerId(3), 60 * MIB)].into());
         let cannot_retain = (1..=4).filter(|broker| pressure.refusals.lacks_any_disk(BrokerId(*broker)));
         assert_eq!(Vec::from_iter(cannot_retain), [2, 3]);
@@ -360,7 +388,7 @@ mod tests {
         let refuses_retained = |pressure: &Pressure| pressure.refusals.lacks_any_disk(BrokerId(1));
         pressure.on_disks(SHARD, Disks { replicas: DiskFill::Room, others: DiskFill::Full });
         pressure.on_disks(GroupId(2), Disks::default());
-        pressure.on_own_disk(DiskFill::Room);
+        pressure.on_own_disk(OwnDisk::default());
         assert!(refuses_retained(&pressure));
         assert_eq!((refused(&pressure), pressure.shards_without_room()), (vec![], 0));
         pressure.on_disks(SHARD, Disks::default());
@@ -383,7 +411,7 @@ mod tests {
         assert_eq!(pressure.held_outside(broker, target), size(0));
         pressure.on_usage(target, report(10, 6), |_| after);
         pressure.on_usage(source, report(12, 0), |_| after);
-        assert_eq!((pressure.held(broker), pressure.fill(broker)), (Some(size(10)), BrokerFill::Room));
+        assert_eq!((pressure.held(broker), pressure.fullness(broker).fill), (Some(size(10)), BrokerFill::Room));
         pressure.on_usage(source, report(2, 6), |_| after);
         assert_eq!(pressure.held(broker), Some(size(12)), "the queues that have stayed count again");
     }
@@ -410,13 +438,5 @@ mod tests {
         assert_eq!([49, 50].map(|others| filled(50, others, None)), [(true, false), (false, true)]);
         assert_eq!([19, 20].map(|others| filled(50, others, Some(120))), [(true, false), (false, true)]);
         assert_eq!([19, 20].map(|others| filled(500, others, Some(120))), [(true, false), (false, true)]);
-    }
-
-    #[test]
-    fn a_small_disk_has_a_smaller_reserve() {
-        let fills = |size, free: [u64; 4]| free.map(|free| DiskFill::of(free * MIB, size * MIB));
-        let expected = [DiskFill::Full, DiskFill::Low, DiskFill::Low, DiskFill::Room];
-        assert_eq!(fills(100_000, [1023, 1024, 1535, 1536]), expected);
-        assert_eq!(fills(400, [99, 100, 149, 150]), expected);
     }
 }

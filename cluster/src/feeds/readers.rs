@@ -10,9 +10,9 @@ use rookery_shard::worker_api::{Consumer, ConsumerOrder, FeedOrder, Job, Reader,
 use rookery_shard::{FilterChange, QueuedFilters};
 use rookery_storage::messages::{Amount, Key, Positions};
 
+use super::disks::{DiskFill, Disks};
 use super::expected::Expectations;
 use super::journal::Journal;
-use super::pressure::{DiskFill, Disks};
 use super::usage::ShardUsage;
 use super::wire::{Cursor, Reply, Request, frames};
 

@@ -13,8 +13,9 @@ use rookery_shard::{
 };
 
 use super::appends::{Answered, AppendStream, Ended, Proposed};
+use super::disks::{DiskFill, Disks};
 use super::following::{Following, OutOfOrder};
-use super::pressure::{BrokerRoom, DiskFill, Disks};
+use super::pressure::BrokerRoom;
 use super::readers::{Readers, message_replies};
 use super::wire::{Reply, Request};
 

@@ -8,7 +8,7 @@ use rookery_shard::{FilterChange, QueueSize, SessionCount};
 use rookery_storage::messages::Positions;
 use serde::{Deserialize, Serialize};
 
-use super::pressure::{DiskFill, Disks};
+use super::disks::{DiskFill, Disks};
 use super::usage::BrokerUsage;
 
 /// A message on a link is closed once it has so many bytes.

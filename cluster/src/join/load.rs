@@ -23,6 +23,8 @@ pub struct Load {
     pub disk_shortage: Option<DiskShortage>,
     /// The brokers with an ingest that refuses data.
     pub full_ingests: Vec<BrokerId>,
+    /// The brokers whose anonymous clients have used up their part of its disk.
+    pub anonymous_without_disk: Vec<BrokerId>,
 }
 
 /// The broker that loads a node most.
@@ -89,34 +91,40 @@ fn from_bytes(broker: &[u8]) -> Option<BrokerId> {
 }
 
 impl From<proto::Load> for Load {
-    fn from(
-        proto::Load { cpu_percent, disk_percent, overload, shortages, disk_shortage, full_ingests }: proto::Load,
-    ) -> Self {
-        let overload = overload
-            .and_then(|it| Some(Overload { broker: from_bytes(&it.broker)?, work: it.work, waiting: it.waiting }));
-        let shortages = shortages.into_iter().map(|it| Shortage { broker: from_bytes(&it.broker), part: it.part });
-        let disk_shortage =
-            disk_shortage.map(|it| DiskShortage { is_full: it.is_full, broker: from_bytes(&it.broker) });
-        let full_ingests = full_ingests.iter().filter_map(|broker| from_bytes(broker)).collect();
-        Self { cpu_percent, disk_percent, overload, shortages: shortages.collect(), disk_shortage, full_ingests }
+    fn from(load: proto::Load) -> Self {
+        let overload = |it: proto::Overload| {
+            Some(Overload { broker: from_bytes(&it.broker)?, work: it.work, waiting: it.waiting })
+        };
+        let shortage = |it: proto::Shortage| Shortage { broker: from_bytes(&it.broker), part: it.part };
+        let disk = |it: proto::DiskShortage| DiskShortage { is_full: it.is_full, broker: from_bytes(&it.broker) };
+        let brokers = |all: &[Bytes]| all.iter().filter_map(|broker| from_bytes(broker)).collect();
+        Self {
+            cpu_percent: load.cpu_percent,
+            disk_percent: load.disk_percent,
+            overload: load.overload.and_then(overload),
+            shortages: load.shortages.into_iter().map(shortage).collect(),
+            disk_shortage: load.disk_shortage.map(disk),
+            full_ingests: brokers(&load.full_ingests),
+            anonymous_without_disk: brokers(&load.anonymous_without_disk),
+        }
     }
 }
 
 impl From<Load> for proto::Load {
-    fn from(Load { cpu_percent, disk_percent, overload, shortages, disk_shortage, full_ingests }: Load) -> Self {
+    fn from(load: Load) -> Self {
+        let or_empty = |broker: Option<BrokerId>| broker.map(to_bytes).unwrap_or_default();
         let overload =
-            overload.map(|it| proto::Overload { broker: to_bytes(it.broker), work: it.work, waiting: it.waiting });
-        let shortage =
-            |it: Shortage| proto::Shortage { part: it.part, broker: it.broker.map(to_bytes).unwrap_or_default() };
-        let disk_shortage = disk_shortage
-            .map(|it| proto::DiskShortage { is_full: it.is_full, broker: it.broker.map(to_bytes).unwrap_or_default() });
+            |it: Overload| proto::Overload { broker: to_bytes(it.broker), work: it.work, waiting: it.waiting };
+        let shortage = |it: Shortage| proto::Shortage { part: it.part, broker: or_empty(it.broker) };
+        let disk = |it: DiskShortage| proto::DiskShortage { is_full: it.is_full, broker: or_empty(it.broker) };
         Self {
-            cpu_percent,
-            disk_percent,
-            overload,
-            shortages: shortages.into_iter().map(shortage).collect(),
-            disk_shortage,
-            full_ingests: full_ingests.into_iter().map(to_bytes).collect(),
+            cpu_percent: load.cpu_percent,
+            disk_percent: load.disk_percent,
+            overload: load.overload.map(overload),
+            shortages: load.shortages.into_iter().map(shortage).collect(),
+            disk_shortage: load.disk_shortage.map(disk),
+            full_ingests: load.full_ingests.into_iter().map(to_bytes).collect(),
+            anonymous_without_disk: load.anonymous_without_disk.into_iter().map(to_bytes).collect(),
         }
     }
 }
@@ -134,6 +142,7 @@ mod tests {
             shortages: [Some(BrokerId(8)), None].map(|broker| Shortage { part: "buffer".into(), broker }).into(),
             disk_shortage: Some(DiskShortage { is_full: true, broker: Some(BrokerId(9)) }),
             full_ingests: vec![BrokerId(10)],
+            anonymous_without_disk: vec![BrokerId(11)],
         };
         assert_eq!(Load::from(proto::Load::from(load.clone())), load);
     }

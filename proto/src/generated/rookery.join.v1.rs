@@ -66,6 +66,9 @@ pub struct Load {
     /// The brokers with an ingest whose backlog is full. Each has 16 bytes, big-endian.
     #[prost(bytes = "bytes", repeated, tag = "6")]
     pub full_ingests: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// The brokers whose anonymous clients have used up their part of its disk. Each has 16 bytes, big-endian.
+    #[prost(bytes = "bytes", repeated, tag = "7")]
+    pub anonymous_without_disk: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
 }
 /// A disk that is near its reserve.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

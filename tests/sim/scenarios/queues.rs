@@ -1,5 +1,6 @@
 //! Sessions whose queues are in their shards.
 
+mod disks;
 mod early_filters;
 mod limits;
 mod named;

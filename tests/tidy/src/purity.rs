@@ -45,6 +45,7 @@ const PURE: &[&str] = &[
     "cluster/src/feeds/following",
     "cluster/src/feeds/journal",
     "cluster/src/feeds/pressure",
+    "cluster/src/feeds/disks",
     "cluster/src/feeds/readers",
     "cluster/src/feeds/usage",
     "cluster/src/feeds/wire",

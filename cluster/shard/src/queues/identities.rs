@@ -8,7 +8,7 @@ use rookery_base::level::Level;
 use serde::{Deserialize, Serialize};
 
 use super::queue_limits::QueueSize;
-use crate::worker_api::Owner;
+use crate::worker_api::{ANONYMOUS, Owner};
 use crate::{ClaimKey, ShardState};
 
 /// The lower half of an [`Owner`]. It fits into the padding of a queue, of which a node may have millions.
@@ -27,7 +27,7 @@ pub(super) fn is_filled_by_another(filled_by: Option<ShortOwner>, identity: Opti
 }
 
 /// The identities whose queues hold the most bytes and the most messages of a broker, and the one that has filled the
-/// broker. Usually they are the same one.
+/// broker. Usually they are the same one. Anonymous clients are listed too, because they have a limit of their own.
 pub type LargestIdentities = BTreeMap<ShortOwner, QueueSize>;
 
 /// Only identities with messages.
@@ -52,8 +52,8 @@ impl IdentityUsage {
         let by_bytes = all().max_by_key(|(_, size)| size.bytes);
         let by_messages = all().max_by_key(|(_, size)| size.messages);
         // Always report the identity that has filled the broker. Unreported messages count as those of other identities.
-        let filling = filled_by.and_then(|owner| Some((owner, *self.0.get(&(broker, owner))?)));
-        [by_bytes, by_messages, filling].into_iter().flatten().collect()
+        let of = |owner| Some((owner, *self.0.get(&(broker, owner))?));
+        [by_bytes, by_messages, filled_by.and_then(of), of(ANONYMOUS.into())].into_iter().flatten().collect()
     }
 }
 

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::identities::ShortOwner;
 use crate::notes::NoteId;
+use crate::worker_api::ANONYMOUS;
 use crate::{ClaimKey, Outcome, Queue, QueueLimits, ShardState, WhenFull};
 
 /// What the shard's leader has last told it about a broker.
@@ -64,7 +65,9 @@ impl ShardState {
         {
             self.shorten_sessions(broker, most);
         }
-        if old.is_full && !terms.is_full {
+        // Anonymous queues can be full for the disk's sake, far below the ceiling.
+        let only_anonymous = terms.filled_by == Some(ANONYMOUS.into()) && terms.filled_by != old.filled_by;
+        if old.is_full && (!terms.is_full || only_anonymous) {
             self.forget_excess(broker);
         }
         if old.is_full && terms != old {

@@ -55,6 +55,8 @@ pub struct Table {
     totals: Totals,
     memory: Shares,
     disk: Shares,
+    /// The bytes in the current file of each broker's anonymous messages that were replaced or deleted.
+    obsolete_anonymous: BTreeMap<BrokerId, u64>,
 }
 
 /// The records of one broker. Freeing millions of them takes long, so do that without a lock.
@@ -172,7 +174,7 @@ pub enum RetainedFull {
     Memory,
     /// The same for the disk.
     Disk,
-    /// The broker's anonymous clients hold more than a third of the free space above the disk's low watermark.
+    /// The broker's anonymous clients have used up their part of the free space above the disk's low watermark.
     DiskForAnonymous,
 }
 
@@ -207,6 +209,7 @@ impl Table {
             totals: Totals::default(),
             memory: Shares::new(space.memory as u64),
             disk: Shares::new(space.disk as u64),
+            obsolete_anonymous: BTreeMap::new(),
         }
     }
 
@@ -239,6 +242,9 @@ impl Table {
         }
         if let Some(old) = old.filter(|_| weight(old) != weight(new)) {
             self.cache.remove(broker, &old);
+            if self.is_in_file(old) {
+                self.count_obsolete(broker, name, old);
+            }
         }
         old != new
     }
@@ -324,6 +330,7 @@ impl Table {
         self.memory.remove(broker);
         self.disk.remove(broker);
         self.cache.remove_broker(broker);
+        self.obsolete_anonymous.remove(&broker);
         self.brokers.remove(&broker)
     }
 

@@ -30,10 +30,12 @@ pub fn load(load: &Load, backlog: &Backlog, state: &State, page: &mut Page) {
     let memory = load.shortages.iter().map(|it| ("memory", it.broker));
     let disk_space = load.disk_shortage.iter().map(|it| ("disk_space", it.broker));
     let ingests = load.full_ingests.iter().map(|broker| ("ingest_backlog", Some(*broker)));
-    let labelled = waiting.chain(memory).chain(disk_space).chain(ingests).map(|(bottleneck, broker)| {
-        let [namespace, broker] = broker_labels(state, broker);
-        [("bottleneck", bottleneck.to_owned()), namespace, broker]
-    });
+    let anonymous = load.anonymous_without_disk.iter().map(|broker| ("anonymous_storage", Some(*broker)));
+    let labelled =
+        waiting.chain(memory).chain(disk_space).chain(ingests).chain(anonymous).map(|(bottleneck, broker)| {
+            let [namespace, broker] = broker_labels(state, broker);
+            [("bottleneck", bottleneck.to_owned()), namespace, broker]
+        });
     page.gauges(
         "rookery_overloaded",
         "Present while this node slows clients down or refuses them, with the bottleneck and the broker that loads it most.",

@@ -58,6 +58,7 @@ pub async fn watch(
             shortages: shortages(&admin),
             disk_shortage: disk_shortage(&admin.cells),
             full_ingests: full_ingests(&admin),
+            anonymous_without_disk: anonymous_without_disk(&admin.cells),
         };
         is_saturated.store(saturation.measure(clock.now(), &load), Ordering::Relaxed);
         admin.links.set_load(load);
@@ -101,6 +102,12 @@ fn disk_shortage(cells: &Cells) -> Option<DiskShortage> {
     let feeds = Vec::from_iter(cells.running().filter_map(|cell| cell.feeds.get().cloned()));
     let fill = feeds.iter().map(|feeds| feeds.disk_fill()).max().filter(|fill| *fill != DiskFill::Room)?;
     Some(DiskShortage::new(fill == DiskFill::Full, feeds.iter().flat_map(|feeds| feeds.stored_bytes())))
+}
+
+fn anonymous_without_disk(cells: &Cells) -> Vec<BrokerId> {
+    let queueing = cells.running().filter_map(|cell| Some(cell.feeds.get()?.anonymous_without_disk()));
+    let retaining = cells.running().map(|cell| cell.store.anonymous_without_disk());
+    Vec::from_iter(BTreeSet::from_iter(queueing.chain(retaining).flatten()))
 }
 
 fn full_ingests(admin: &Admin) -> Vec<BrokerId> {

@@ -8,11 +8,10 @@ use rookery_base::clock::UnixMillis;
 use rookery_base::consensus::BoxFuture;
 use rookery_base::disk::DiskRoom;
 use rookery_base::ids::{BrokerId, GroupId, LogIndex, SessionId};
-use rookery_base::limits::disk_low_watermark;
 use rookery_base::topics::NamedQueue;
 use rookery_broker::budgets::Budgets;
 use rookery_cluster::claims::Claims;
-use rookery_cluster::feeds::{BrokerQueueLimits, DiskFill, FeedsHost, RightsOfOwners};
+use rookery_cluster::feeds::{BrokerQueueLimits, FeedsHost, OwnDisk, RightsOfOwners};
 use rookery_cluster::message_stores::MessageStores;
 use rookery_delivery::push::dead_letter_queue;
 use rookery_edge::auth::{anonymous_acl, names_of_users, owner_of_user, widest_acl_of_user};
@@ -110,15 +109,18 @@ impl FeedsHost for QueueHost {
         self.retained.lag()
     }
 
-    fn measure_disk(&self) -> DiskFill {
+    fn measure_disk(&self) -> OwnDisk {
         // Read first, so that a flush in between counts twice instead of not at all.
         let unflushed = self.messages.upgrade().map_or(0, |messages| messages.memory() as u64);
+        let borrowed = self.retained.borrowed_disk();
         let space = self.stores.upgrade().and_then(|stores| stores.disk.space(&self.data).ok());
-        let Some((free, size)) = space else { return DiskFill::Room };
+        let Some((free, size)) = space else { return OwnDisk::default() };
         self.budgets.set_disk_room(DiskRoom { size, free, log: self.log_bytes(), unflushed });
-        let free = self.budgets.free_beside_shards(free);
-        self.retained.set_spare_disk(free.saturating_sub(disk_low_watermark(size)));
-        DiskFill::of(free, size)
+        // A compaction may have grown or ended during the measurement.
+        let borrowed = borrowed.max(self.retained.borrowed_disk());
+        let disk = OwnDisk::of(self.budgets.free_beside_shards(free), borrowed, size);
+        self.retained.set_spare_disk(disk.spare);
+        disk
     }
 
     fn log_bytes(&self) -> u64 {

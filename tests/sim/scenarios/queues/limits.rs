@@ -1,13 +1,6 @@
-//! Full queues, full disks, and messages that expire.
-
-use std::path::Path;
-
-use rookery_base::disk::Disk;
-use rookery_proto::admin::access_client::AccessClient;
-use rookery_proto::admin::{Topics, UpdateAccessRequest};
+//! Full queues, and messages that expire.
 
 use super::*;
-use crate::operator::{BROKER, NAMESPACE};
 
 fn limited(limits: &'static [(&str, &str)], play: impl FnOnce(Scene)) {
     scene::scene_with(limits, |_| {}, play);
@@ -15,7 +8,7 @@ fn limited(limits: &'static [(&str, &str)], play: impl FnOnce(Scene)) {
 
 impl Scene {
     /// Publishes so many messages, with time for all nodes to learn what each has done.
-    fn one_by_one(&self, publisher: Conn, count: usize) -> Vec<Message> {
+    pub(super) fn one_by_one(&self, publisher: Conn, count: usize) -> Vec<Message> {
         let one = |_| {
             let message = self.publish(publisher, "t", AtLeastOnce);
             self.must("it is answered", 1000, || self.answer(message).is_some());
@@ -23,19 +16,6 @@ impl Scene {
             message
         };
         (0..count).map(one).collect()
-    }
-
-    /// Lets anonymous clients publish, and connects one.
-    fn anonymous(&self, client: &str, node: Node) -> Conn {
-        let request = UpdateAccessRequest {
-            namespace: NAMESPACE.to_owned(),
-            broker: BROKER.to_owned(),
-            anonymous_topics: Some(Topics { publish: vec!["#".to_owned()], ..Topics::default() }),
-            ..UpdateAccessRequest::default()
-        };
-        let update = async |api, request| AccessClient::new(api).update(request).await;
-        self.done(async move |world| world.call(node, request, update).await.map(drop));
-        self.admitted(client, node, Terms { is_anonymous: true, ..Terms::CLEAN })
     }
 
     /// The shard's leader counts them.
@@ -107,145 +87,5 @@ fn messages_expire_while_their_client_is_away_and_make_room() {
         s.must_accept(&later);
         s.resumes_to("kay", C, &later);
         s.end_without(&[Promise::P5]);
-    });
-}
-
-#[test]
-#[ignore = "cluster: a further scenario"]
-fn publishes_for_queues_are_refused_while_a_replicas_disk_is_at_its_reserve() {
-    scene(|s| {
-        s.away("kay", A, AtLeastOnce);
-        let (publisher, disk) = (s.up("ann", A), s.machine(B).disk.clone());
-        disk.set_capacity(Some(u64::MAX));
-        let (free, size) = disk.space(Path::new("/")).expect("its space");
-        // A fifth is free.
-        disk.set_capacity(Some((size - free) / 4 * 5));
-        // A node looks at its disk only while queues change.
-        let before = s.one_by_one(publisher, 1);
-        let refused = s.one_by_one(publisher, 1);
-        assert_eq!(s.answer(refused[0]), Some(ReasonCode::QUOTA_EXCEEDED));
-        s.must_accept(&[s.publish(publisher, "u", AtLeastOnce)]);
-        let names_both = |warning: &String| warning.contains("is nearly full") && warning.ends_with("stores the most");
-        s.must("the status names the disk and the broker", 10_000, || {
-            s.cluster_status(A).warnings.iter().any(names_both)
-        });
-        let labels = format!("bottleneck=\"disk_space\",namespace=\"{NAMESPACE}\",broker=\"{BROKER}\"");
-        assert_eq!(s.metric(B, &format!("rookery_overloaded{{{labels}")), 1);
-        disk.set_capacity(None);
-        s.must("the warning ends", 10_000, || s.cluster_status(A).warnings.is_empty());
-        s.run(3000);
-        let after = s.one_by_one(publisher, 1);
-        s.resumes_to("kay", C, &[before, after].concat());
-        s.end();
-    });
-}
-
-#[test]
-#[ignore = "cluster: a further scenario"]
-fn a_disk_near_its_reserve_takes_messages_only_while_their_broker_has_queued_little() {
-    scene(|s| {
-        s.away("kay", A, AtLeastOnce);
-        let (publisher, disk) = (s.up("ann", A), s.machine(B).disk.clone());
-        let leave_a_third_free = || {
-            disk.set_capacity(Some(u64::MAX));
-            let (free, size) = disk.space(Path::new("/")).expect("its space");
-            disk.set_capacity(Some((size - free) / 2 * 3));
-        };
-        leave_a_third_free();
-        let small = s.one_by_one(publisher, 2);
-        s.must_accept(&small);
-        disk.set_capacity(None);
-        s.run(3000);
-        let large = Vec::from_iter((0..20).map(|_| s.publish_sized(publisher, "t", 60_000, false)));
-        s.must_accept(&large);
-        s.run(3000);
-        leave_a_third_free();
-        // A node looks at its disk only while queues change.
-        let last = s.one_by_one(publisher, 1);
-        let refused = s.one_by_one(publisher, 1);
-        assert_eq!(s.answer(refused[0]), Some(ReasonCode::QUOTA_EXCEEDED));
-        disk.set_capacity(None);
-        s.resumes_to("kay", C, &[small, large, last].concat());
-        s.end();
-    });
-}
-
-#[test]
-#[ignore = "cluster: a further scenario"]
-fn queues_are_emptied_while_all_disks_are_at_their_reserve() {
-    scene(|s| {
-        s.away("kay", A, AtLeastOnce);
-        let publisher = s.up("ann", A);
-        let mut messages = Vec::from_iter((0..10).map(|_| s.publish_sized(publisher, "t", 60_000, false)));
-        s.must_accept(&messages);
-        s.run(3000);
-        let disks = [A, B, C].map(|node| s.machine(node).disk.clone());
-        for disk in &disks {
-            disk.set_capacity(Some(u64::MAX));
-            let (free, size) = disk.space(Path::new("/")).expect("its space");
-            disk.set_capacity(Some((size - free) / 4 * 5));
-        }
-        messages.extend(s.one_by_one(publisher, 1));
-        assert_eq!(s.answer(s.one_by_one(publisher, 1)[0]), Some(ReasonCode::QUOTA_EXCEEDED));
-        s.disconnect(s.resumes_to("kay", B, &messages));
-        s.resumes_to("kay", C, &[]);
-        disks.iter().for_each(|disk| disk.set_capacity(None));
-        s.end();
-    });
-}
-
-#[test]
-fn anonymous_retained_messages_are_refused_before_a_small_disk_refuses_their_broker() {
-    scene(|s| {
-        let (guest, device, disk) = (s.anonymous("bob", A), s.up("ann", A), s.machine(A).disk.clone());
-        let is_retained = |conn, topic: &str| {
-            let message = s.publish_sized(conn, topic, 100_000, true);
-            s.must("it is answered", 1000, || s.answer(message).is_some());
-            s.run(200);
-            s.accepted(&[message])
-        };
-        disk.set_capacity(Some(u64::MAX));
-        let (free, size) = disk.space(Path::new("/")).expect("its space");
-        // The low watermark of a small disk is three eighths of it.
-        disk.set_capacity(Some((size - free + 3_000_000) / 5 * 8));
-        let retained = (10..99).take_while(|n| is_retained(guest, &format!("guest/{n}"))).count();
-        s.run(2000);
-        assert!(is_retained(device, "device"), "after {retained} anonymous messages");
-        assert!((6..11).contains(&retained), "{retained} messages are not a quarter of the room");
-        assert!(is_retained(guest, "guest/10"), "it replaces a message");
-        s.run(3000);
-        disk.set_capacity(None);
-        s.run(2000);
-        assert!(is_retained(guest, "guest/99"), "the node has noticed the new room");
-        s.end();
-    });
-}
-
-#[test]
-#[ignore = "cluster: a further scenario"]
-fn retained_messages_are_refused_but_can_be_deleted_while_a_peers_disk_is_at_its_reserve() {
-    scene(|s| {
-        s.away("kay", A, AtLeastOnce);
-        let publisher = s.up("ann", A);
-        s.must_accept(&[s.publish_sized(publisher, "t", 60_000, true)]);
-        s.run(3000);
-        let disk = s.machine(B).disk.clone();
-        disk.set_capacity(Some(u64::MAX));
-        let (free, size) = disk.space(Path::new("/")).expect("its space");
-        disk.set_capacity(Some((size - free) / 4 * 5));
-        // A node looks at its disk only after it has written messages.
-        s.must_accept(&[s.publish_sized(publisher, "u", 10, true)]);
-        s.run(3000);
-        let refused = s.publish_sized(publisher, "v", 10, true);
-        s.must("it is refused", 1000, || s.answer(refused) == Some(ReasonCode::QUOTA_EXCEEDED));
-        // The first deletion also goes into a queue, and the second has nothing to delete.
-        for topic in ["t", "v"] {
-            s.must_accept(&[s.delete(publisher, topic)]);
-        }
-        s.must("it is deleted", 2000, || s.metric(B, "rookery_retained_messages") == 1);
-        disk.set_capacity(None);
-        s.run(3000);
-        s.must_accept(&[s.publish_sized(publisher, "v", 10, true)]);
-        s.end();
     });
 }

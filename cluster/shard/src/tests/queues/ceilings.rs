@@ -48,15 +48,19 @@ fn connected_sessions_share_one_reserve() {
 
 #[test]
 fn offline_sessions_give_the_reserve_back_unless_the_broker_had_room_since() {
-    for had_room in [false, true] {
+    let anonymous = Some(crate::worker_api::ANONYMOUS.into());
+    let full_for_anonymous = BrokerTerms { is_full: true, filled_by: anonymous, ..BrokerTerms::default() };
+    for terms in [None, Some(BrokerTerms::default()), Some(full_for_anonymous)] {
+        let had_room = terms.is_some();
         let mut shard = Shard::at_ceiling();
         for number in 0..4 {
             let client = shard.subscriber(&number.to_string(), &[("t", 1)]);
             shard.flood("t", 20, WhenFull::DropNewest);
             shard.release(&client, KEEP);
             assert_eq!(shard.messages(&client).len() as u64, RESERVE / 2 / MESSAGE);
-            if had_room {
-                shard.apply(&Command::Terms(BROKER, BrokerTerms::default()).encode());
+            if let Some(terms) = terms {
+                shard.apply(&Command::Terms(BROKER, BrokerTerms { is_full: true, ..<_>::default() }).encode());
+                shard.apply(&Command::Terms(BROKER, terms).encode());
             }
         }
         assert_eq!(shard.state().queued_of(BROKER).bytes, CEILING + if had_room { 2 * RESERVE } else { RESERVE / 2 });

@@ -113,20 +113,20 @@ fn the_messages_of_a_session_count_for_its_current_owner() {
     };
     assert_eq!(largest(&shard), [(ANONYMOUS.into(), 2)]);
     shard.offline("first", Some(Owner::MAX));
-    assert_eq!(largest(&shard), [(Owner::MAX.into(), 2)]);
+    assert_eq!(largest(&shard), [(ANONYMOUS.into(), 1), (Owner::MAX.into(), 2)]);
 }
 
 #[test]
-fn the_identity_that_has_filled_the_broker_is_reported_where_it_is_not_the_largest() {
-    let mut shard = Shard::at(Level::LATEST, 1);
-    for (client, owner) in [("guest", ANONYMOUS), ("first", Owner::MAX), ("second", Owner::MAX)] {
+fn anonymous_clients_and_the_identity_that_has_filled_the_broker_are_reported_where_they_are_not_the_largest() {
+    let (mut shard, user) = (Shard::at(Level::LATEST, 1), Owner::MIN);
+    for (client, owner) in [("guest", ANONYMOUS), ("user", user), ("first", Owner::MAX), ("second", Owner::MAX)] {
         shard.offline(client, Some(owner));
     }
     shard.publish(&[publish("t", "m")]);
-    let is_reported = |shard: &Shard| shard.state().largest_identities()[&BROKER].contains_key(&ANONYMOUS.into());
-    assert!(!is_reported(&shard));
-    shard.apply(&Command::Terms(BROKER, filled()).encode());
-    assert!(is_reported(&shard));
+    let reported = |shard: &Shard| Vec::from_iter(shard.state().largest_identities()[&BROKER].keys().copied());
+    assert_eq!(reported(&shard), [ANONYMOUS, Owner::MAX].map(Into::into));
+    shard.apply(&Command::Terms(BROKER, BrokerTerms { filled_by: Some(user.into()), ..filled() }).encode());
+    assert_eq!(reported(&shard), [user, ANONYMOUS, Owner::MAX].map(Into::into));
 }
 
 #[test]

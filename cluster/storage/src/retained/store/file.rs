@@ -101,6 +101,10 @@ impl NewFile {
         Ok(self.to.advance(body))
     }
 
+    pub fn size(&self) -> u64 {
+        self.to.end.offset
+    }
+
     pub fn finish(self) -> io::Result<Appender> {
         disk::replace(&*self.disk, &*self.to.file, &self.temporary, &self.path, [])?;
         Ok(self.to.clone())

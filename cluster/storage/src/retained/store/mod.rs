@@ -87,6 +87,8 @@ pub struct StoreConfig {
     pub memory: usize,
     /// The size of the cache of messages, bytes.
     pub cache: usize,
+    /// See [`Store::borrowed_disk`]. Stores on the same disk share it.
+    pub borrowed_disk: Arc<AtomicU64>,
 }
 
 impl StoreConfig {
@@ -100,6 +102,7 @@ impl StoreConfig {
             linger: Duration::from_secs(2),
             memory: limits::RETAINED_NODE_BYTES,
             cache: limits::RETAINED_CACHE_BYTES,
+            borrowed_disk: Arc::default(),
         }
     }
 }
@@ -142,6 +145,10 @@ struct Shared {
     written: watch::Sender<u64>,
     /// See [`Store::set_spare_disk`].
     spare_disk: AtomicU64,
+    /// See [`Table::awaits_rewrite`]. It is changed with the table locked.
+    is_rewrite_awaited: AtomicBool,
+    /// See [`Store::borrowed_disk`].
+    borrowed_disk: Arc<AtomicU64>,
     sound: AtomicBool,
     complete: AtomicBool,
     /// The cluster's time when the node last had all messages.
@@ -208,6 +215,8 @@ impl Store {
             wake: Condvar::new(),
             written: watch::Sender::new(0),
             spare_disk: AtomicU64::new(u64::MAX),
+            is_rewrite_awaited: AtomicBool::new(false),
+            borrowed_disk: config.borrowed_disk.clone(),
             sound: AtomicBool::new(opened.caught_up.is_some() && !opened.damaged),
             complete: AtomicBool::new(false),
             caught_up: Mutex::new(opened.caught_up),
@@ -250,11 +259,28 @@ impl Store {
     /// Sets how many bytes the disk has free above its low watermark.
     pub fn set_spare_disk(&self, bytes: u64) {
         self.shared.spare_disk.store(bytes, Ordering::Relaxed);
+        let table = self.shared.table.read();
+        let is_awaited = table.awaits_rewrite(bytes);
+        self.shared.is_rewrite_awaited.store(is_awaited, Ordering::Relaxed);
+        // Refused publishes do not wake the writer.
+        if is_awaited {
+            self.shared.tell(|_| {});
+        }
     }
 
     /// Whether messages may be refused because of that number.
     pub fn is_disk_short(&self) -> bool {
         self.shared.table.read().is_disk_short(self.shared.spare_disk.load(Ordering::Relaxed))
+    }
+
+    /// The brokers whose anonymous clients may retain no more because of that number.
+    pub fn anonymous_without_disk(&self) -> Vec<BrokerId> {
+        self.shared.table.read().anonymous_without_disk(self.shared.spare_disk.load(Ordering::Relaxed))
+    }
+
+    /// The bytes that running compactions take on disk. At least as many are freed when they end.
+    pub fn borrowed_disk(&self) -> u64 {
+        self.shared.borrowed_disk.load(Ordering::Relaxed)
     }
 
     /// Checks that the broker may store this message. Its first bytes are the encoded [`Publisher`](super::Publisher).

@@ -224,6 +224,7 @@ impl Shared {
     pub(super) fn replace_file(&self, new: Arc<dyn DiskFile>) -> Option<Arc<dyn DiskFile>> {
         let mut table = self.table.write();
         table.next_generation();
+        self.is_rewrite_awaited.store(false, Ordering::Relaxed);
         self.queue.lock().stats.rewritten += 1;
         self.file.lock().replace(new)
     }

@@ -602,6 +602,34 @@ fn deleting_a_third_frees_space_only_on_a_disk_that_runs_low() {
     assert_eq!(messages(&store).len(), 2);
 }
 
+/// A message of 100 kB from an anonymous client.
+fn anonymous(time: u64) -> Write {
+    let mut message = bytes::BytesMut::new();
+    Publisher::of("guest").owned_by(2.try_into().ok()).encode(&mut message);
+    message.resize(100_000, 0);
+    let mut write = write("guest", time, None);
+    write.record.message = Some(message.freeze());
+    write
+}
+
+#[test]
+fn anonymous_clients_that_are_refused_for_their_obsolete_records_get_a_rewrite() {
+    let disk = MemDisk::new(1);
+    let config = StoreConfig { compact_least: 1 << 30, ..config(&Arc::default()) };
+    let store = Store::open(&dir(), Arc::new(disk), config).unwrap();
+    let has_room = || store.room(B, "guest", &anonymous(0).record.message.unwrap(), &Default::default()).is_ok();
+    for time in 1..30 {
+        take(&store, anonymous(time));
+        work(&store);
+    }
+    store.set_spare_disk(0);
+    assert!(has_room(), "a small broker is not refused for a disk that others have filled");
+    store.set_spare_disk(1_000_000);
+    assert!(!has_room());
+    work(&store);
+    assert!(has_room());
+}
+
 #[test]
 fn an_identity_at_the_limit_leaves_half_as_much_to_the_others_also_after_a_restart() {
     // Each message has its own client ID, and counts 200 bytes.

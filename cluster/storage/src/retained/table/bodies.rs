@@ -177,6 +177,9 @@ impl Table {
     pub(in crate::retained) fn written(&mut self, record: &Stored, offsets: Offsets) {
         if self.place(record, offsets) {
             self.cache(record);
+        } else {
+            // It was replaced on its way to the disk.
+            self.count_obsolete(record.broker, &record.topic, record.slot);
         }
         let old = self.unwritten.round.remove(&(record.broker, record.topic.clone()));
         self.unwritten.bytes -= old.map_or(0, |old| size(&record.topic, &old.slot));
@@ -240,6 +243,10 @@ impl Table {
             && self.update(record.broker, &record.topic, |_| Some(lost))
     }
 
+    pub(super) fn is_in_file(&self, slot: Slot) -> bool {
+        slot.body().is_some_and(|body| body.offsets[side(self.generation)] != 0)
+    }
+
     pub(in crate::retained) fn generation(&self) -> u64 {
         self.generation
     }
@@ -247,5 +254,6 @@ impl Table {
     /// The next file has replaced the current one.
     pub(in crate::retained) fn next_generation(&mut self) {
         self.generation += 1;
+        self.obsolete_anonymous.clear();
     }
 }

@@ -1,18 +1,18 @@
 //! Shares a broker's limits of retained messages between its identities. [`Holdings`] has the rule.
 
 use rookery_base::ids::BrokerId;
-use rookery_base::limits::SMALL_BROKER_BYTES;
+use rookery_base::limits::ANONYMOUS_BYTES;
 use rookery_base::quota::Holdings;
 
 use super::{Bounds, RECORD_BYTES, RetainedFull, Table, Totals};
 use crate::retained::publisher::{ANONYMOUS, Identity, Publisher};
 use crate::retained::slot::Slot;
 
-/// Anonymous clients of a broker may retain so much on any disk. That alone does not get the broker refused early.
-const ANONYMOUS_FLOOR: u64 = SMALL_BROKER_BYTES / 2;
 /// Messages that are replaced again and again need so many times their size in free space: for obsolete records, for the
 /// copy that a rewrite makes, and for what arrives meanwhile.
 const REWRITE_FACTOR: u64 = 3;
+/// Anonymous clients may leave so many bytes of obsolete records on any disk. Fewer may not be worth a rewrite.
+const OBSOLETE_FLOOR: u64 = 4 * ANONYMOUS_BYTES;
 
 /// What each identity of a broker has retained.
 #[derive(Clone, Debug, Default)]
@@ -60,13 +60,37 @@ impl Table {
         }
     }
 
-    /// Whether [`Table::room_on_disk`] may refuse anything.
-    pub(in crate::retained) fn is_disk_short(&self, spare: u64) -> bool {
-        spare / REWRITE_FACTOR < self.totals.disk as u64
+    /// Counts a record in the file that was replaced or deleted.
+    pub(super) fn count_obsolete(&mut self, broker: BrokerId, topic: &str, old: Slot) {
+        if let Some(body) = old.body()
+            && body.identity == Some(ANONYMOUS)
+        {
+            *self.obsolete_anonymous.entry(broker).or_default() += Totals::of(topic, Some(body.len)).disk as u64;
+        }
     }
 
-    /// Checks that a broker's anonymous clients can replace their messages within the `spare` bytes above the disk's low watermark.
-    /// Otherwise they could take the disk to it, where the whole broker is refused.
+    /// Whether [`Table::room_on_disk`] may refuse anything.
+    pub(in crate::retained) fn is_disk_short(&self, spare: u64) -> bool {
+        spare / REWRITE_FACTOR < self.totals.disk as u64 || self.awaits_rewrite(spare)
+    }
+
+    /// Whether anonymous clients are refused until a rewrite has freed their obsolete records.
+    pub(in crate::retained) fn awaits_rewrite(&self, spare: u64) -> bool {
+        self.obsolete_anonymous.keys().any(|broker| self.has_too_much_obsolete(*broker, spare))
+    }
+
+    /// The brokers for which [`Table::room_on_disk`] refuses new anonymous messages.
+    pub(in crate::retained) fn anonymous_without_disk(&self, spare: u64) -> Vec<BrokerId> {
+        if !self.is_disk_short(spare) {
+            return Vec::new();
+        }
+        let is_refused =
+            |broker: &BrokerId| self.holds_too_much(*broker, spare) || self.has_too_much_obsolete(*broker, spare);
+        self.brokers.keys().copied().filter(is_refused).collect()
+    }
+
+    /// Keeps a broker's anonymous clients within the `spare` bytes above the disk's low watermark. Otherwise they could take
+    /// the disk to it, where the whole broker is refused.
     pub(in crate::retained) fn room_on_disk(
         &self,
         broker: BrokerId,
@@ -74,20 +98,39 @@ impl Table {
         message: &[u8],
         spare: u64,
     ) -> Result<(), RetainedFull> {
-        if !self.is_disk_short(spare) || Publisher::identity_in(message) != Some(ANONYMOUS) {
+        if Publisher::identity_in(message) != Some(ANONYMOUS) {
             return Ok(());
         }
-        let Some(Identities { messages, bytes }) = self.brokers.get(&broker).map(|it| &it.identities) else {
-            return Ok(());
-        };
-        let held = bytes.amount(ANONYMOUS) + messages.amount(ANONYMOUS) * RECORD_BYTES as u64;
         let grows =
             || Totals::of(topic, Some(message.len())).disk > Totals::of_slot(topic, self.slot(broker, topic)).disk;
-        if held > ANONYMOUS_FLOOR.max(spare / REWRITE_FACTOR) && grows() {
+        if self.has_too_much_obsolete(broker, spare) || self.holds_too_much(broker, spare) && grows() {
             Err(RetainedFull::DiskForAnonymous)
         } else {
             Ok(())
         }
+    }
+
+    /// Whether the broker's anonymous clients hold more than they can replace within the `spare` bytes.
+    fn holds_too_much(&self, broker: BrokerId, spare: u64) -> bool {
+        let Some(Identities { messages, bytes }) = self.brokers.get(&broker).map(|it| &it.identities) else {
+            return false;
+        };
+        let held = bytes.amount(ANONYMOUS) + messages.amount(ANONYMOUS) * RECORD_BYTES as u64;
+        held > ANONYMOUS_BYTES.max(spare / REWRITE_FACTOR)
+    }
+
+    /// Without any `spare` bytes, the disk refuses the largest brokers instead. A small one must not suffer for them.
+    fn has_too_much_obsolete(&self, broker: BrokerId, spare: u64) -> bool {
+        let most = OBSOLETE_FLOOR.max(self.totals.obsolete_worth_a_rewrite(spare));
+        spare > 0 && self.obsolete_anonymous.get(&broker).is_some_and(|bytes| *bytes > most)
+    }
+}
+
+impl Totals {
+    /// So many obsolete bytes justify a copy of these records on a disk with `spare` bytes. A rewrite that doubles the spare
+    /// bytes is worth more effort, but it must free a sixteenth of what it copies.
+    pub(in crate::retained) fn obsolete_worth_a_rewrite(self, spare: u64) -> u64 {
+        spare.max(self.disk as u64 / 16)
     }
 }
 
@@ -97,6 +140,7 @@ mod tests {
     use rookery_base::clock::Moment;
 
     use super::*;
+    use crate::retained::table::bodies::Offsets;
     use crate::retained::tests::{put, stamp};
     use crate::retained::{Record, Source};
 
@@ -111,6 +155,23 @@ mod tests {
                 && table.merge(Moment::default(), BrokerId(1), topic, record.clone(), Source::Published)
         };
         (0..30).map(|n| n.to_string()).take_while(stores).count()
+    }
+
+    #[test]
+    fn a_message_that_is_replaced_on_its_way_to_the_disk_counts_as_obsolete() {
+        let (mut table, mut message) = (Table::default(), BytesMut::new());
+        Publisher::of("c").owned_by(u64::from(ANONYMOUS).try_into().ok()).encode(&mut message);
+        message.resize(3_000_000, 0);
+        let replace = |table: &mut Table, time| {
+            let record = Record { message: Some(message.clone().freeze()), ..put(stamp(time, 1), "") };
+            assert!(table.merge(Moment::default(), BrokerId(1), "t", record, Source::Published));
+        };
+        replace(&mut table, 1);
+        let on_its_way = table.get(BrokerId(1), "t").unwrap();
+        replace(&mut table, 2);
+        assert!(!table.awaits_rewrite(1), "nothing is on disk yet");
+        table.written(&on_its_way, Offsets { current: Some(100), next: None });
+        assert!(table.awaits_rewrite(1));
     }
 
     #[test]

@@ -2,7 +2,8 @@
 //! due only after writes of about its own size.
 
 use std::io;
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use rookery_base::ids::BrokerId;
@@ -32,9 +33,35 @@ pub(super) struct Rewrite {
     new: NewFile,
     /// The broker and the topic after which the copy goes on. `None` when it is complete.
     next: Option<(BrokerId, Option<String>)>,
+    borrowed: BorrowedDisk,
+}
+
+/// Counts in [`Store::borrowed_disk`](crate::retained::store::Store::borrowed_disk) until it is dropped.
+struct BorrowedDisk {
+    total: Arc<AtomicU64>,
+    bytes: u64,
+}
+
+impl BorrowedDisk {
+    fn grow_to(&mut self, bytes: u64) {
+        self.total.fetch_add(bytes - self.bytes, Ordering::Relaxed);
+        self.bytes = bytes;
+    }
+}
+
+impl Drop for BorrowedDisk {
+    fn drop(&mut self) {
+        self.total.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
 }
 
 impl Rewrite {
+    fn append(&mut self, body: &[u8]) -> io::Result<Position> {
+        // Counted first, so that no measurement of the disk sees these bytes as used.
+        self.borrowed.grow_to(self.new.size() + body.len() as u64);
+        self.new.append(body)
+    }
+
     /// Copies some records. False if none were left.
     fn advance(&mut self, shared: &Shared, most: Pages) -> io::Result<bool> {
         let Some((from, after)) = self.next.take() else { return Ok(false) };
@@ -48,7 +75,7 @@ impl Rewrite {
         })?;
         let batch = Batch::of(&[], records);
         if !batch.body.is_empty() {
-            let at = self.new.append(&batch.body)?;
+            let at = self.append(&batch.body)?;
             batch.note(shared, [None, Some(at)], |table, record, offsets| _ = table.place(record, offsets));
         }
         self.next = next;
@@ -85,7 +112,7 @@ impl Writer {
             Some(Job::Rewrite(_)) if self.closing && self.file.current.is_some() => {}
             Some(Job::Rewrite(mut job)) => match job.advance(&self.shared, Pages { messages, bytes, ..STEP })? {
                 true => self.job = Some(Job::Rewrite(job)),
-                false => self.switch(job.new)?,
+                false => self.switch(job)?,
             },
             Some(Job::Index(mut job)) => match job.advance()? {
                 true => self.job = Some(Job::Index(job)),
@@ -148,18 +175,29 @@ impl Writer {
         is_due && !self.closing && self.may_begin_job()
     }
 
-    /// Whether the disk runs low, and an early rewrite would free a good part of the file.
+    /// Whether an early rewrite would free a good part of the file, and obsolete records could otherwise take the disk to its
+    /// low watermark. Brokers are refused there, and the copy may no longer fit.
     fn rewrite_relieves_disk(&self, totals: Totals) -> bool {
         let Some(current) = &self.file.current else { return false };
-        let needed = rewrite_bytes(totals);
-        let is_worthwhile = current.end.offset > needed + self.config.compact_least / 8;
-        if !is_worthwhile || self.file.outdated || self.closing || !self.may_begin_job() {
+        if self.file.outdated || self.closing || !self.may_begin_job() {
+            return false;
+        }
+        let (needed, least) = (rewrite_bytes(totals), self.config.compact_least);
+        // This leaves out the space that the shards may still need, but it is not measured after each batch.
+        let known_spare = self.shared.spare_disk.load(Ordering::Relaxed);
+        let worth = totals.obsolete_worth_a_rewrite(known_spare).min(totals.disk as u64 / 4);
+        let is_worthwhile = current.end.offset > totals.disk as u64 + worth + least / 8;
+        let is_awaited = self.shared.is_rewrite_awaited.load(Ordering::Relaxed);
+        if !is_worthwhile && !is_awaited {
             return false;
         }
         self.folder.disk.space(&self.folder.dir).is_ok_and(|(free, size)| {
+            let watermark = disk_low_watermark(size);
+            let free = free.min(watermark.saturating_add(known_spare));
             // The copy must not be what takes the disk to its reserve, where all brokers are refused.
             let usable = free.checked_sub(disk_reserve(size)).unwrap_or(free);
-            free < disk_low_watermark(size) && needed <= usable
+            let is_short = free.saturating_sub(watermark) < 2 * needed + least / 2;
+            needed <= usable && (is_short || is_awaited)
         })
     }
 
@@ -182,18 +220,19 @@ impl Writer {
             return Ok(false);
         }
         let new = NewFile::create(&folder.disk, &folder.records(folder.number + 1), self.config.rng.u64())?;
-        self.job = Some(Job::Rewrite(Rewrite { new, next: Some((BrokerId(0), None)) }));
+        let borrowed = BorrowedDisk { total: self.config.borrowed_disk.clone(), bytes: 0 };
+        self.job = Some(Job::Rewrite(Rewrite { new, next: Some((BrokerId(0), None)), borrowed }));
         Ok(true)
     }
 
     /// Appends a batch to the new file of records, if one is being written.
     pub(super) fn append_to_next(&mut self, body: &[u8]) -> Option<Position> {
         let Some(Job::Rewrite(job)) = &mut self.job else { return None };
-        job.new.append(body).inspect_err(|error| self.postpone(error)).ok()
+        job.append(body).inspect_err(|error| self.postpone(error)).ok()
     }
 
     /// The new file is complete, and replaces the old one.
-    fn switch(&mut self, mut new: NewFile) -> io::Result<()> {
+    fn switch(&mut self, Rewrite { mut new, borrowed, .. }: Rewrite) -> io::Result<()> {
         let caught_up = self.file.caught_up;
         if let Some(at) = caught_up {
             let mut body = Vec::new();
@@ -212,7 +251,7 @@ impl Writer {
         }
         // Closing a removed file frees its blocks, which may take seconds.
         if old.is_some() {
-            self.shared.read_later(BrokerId(0), Box::new(move |_| drop(old)));
+            self.shared.read_later(BrokerId(0), Box::new(move |_| drop((old, borrowed))));
         }
         Ok(())
     }

@@ -26,7 +26,9 @@ impl Seen<'_> {
         let disks = disks.map(|(shortage, nodes)| self.disk_shortage(shortage, &nodes));
         let ingests = self.reported(|report| report.load.full_ingests.clone()).into_iter();
         let ingests = ingests.map(|(broker, nodes)| self.full_ingest(broker, &nodes));
-        slowed.chain(memory).chain(disks).chain(ingests).collect()
+        let anonymous = self.reported(|report| report.load.anonymous_without_disk.clone()).into_iter();
+        let anonymous = anonymous.map(|(broker, nodes)| self.anonymous_without_disk(broker, &nodes));
+        slowed.chain(memory).chain(disks).chain(ingests).chain(anonymous).collect()
     }
 
     fn bottleneck(&self) -> String {
@@ -54,6 +56,13 @@ impl Seen<'_> {
         let holder = broker.map(|broker| format!("; {} stores the most", self.broker(broker))).unwrap_or_default();
         let nodes = self.nodes(nodes);
         format!("the disk of {nodes} is nearly full, so queued and retained messages are refused for {refused}{holder}")
+    }
+
+    fn anonymous_without_disk(&self, broker: BrokerId, nodes: &[NodeId]) -> String {
+        let (broker, nodes) = (self.broker(broker), self.nodes(nodes));
+        format!(
+            "the anonymous clients of {broker} have used up their part of the disk of {nodes}, so their queues are full or their retained messages are refused"
+        )
     }
 
     fn full_ingest(&self, broker: BrokerId, nodes: &[NodeId]) -> String {
