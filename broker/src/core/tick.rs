@@ -94,6 +94,7 @@ impl Core {
         }
         self.stats.backlog = self.gates.tick(now, view.targets(), still_waits(&self.clients, &self.parking));
         if self.stats.backlog.waiters(Work::Connects) > 0 {
+            self.gates.align_connects(view.wall());
             self.clients.note_epochs(|broker, client| view.known_epoch(broker, client));
         }
     }

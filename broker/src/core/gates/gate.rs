@@ -126,6 +126,11 @@ impl Gate {
         None
     }
 
+    /// See [`Share::align`].
+    pub fn align(&mut self, beat: u64) {
+        self.shares.values_mut().for_each(|share| share.align(beat));
+    }
+
     pub fn waiters(&self) -> usize {
         self.waiters
     }

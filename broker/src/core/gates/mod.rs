@@ -10,7 +10,7 @@ mod waiters;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use rookery_base::clock::Moment;
+use rookery_base::clock::{Moment, UnixMillis};
 use rookery_base::ids::{BrokerId, GroupId, Nonce};
 use rookery_base::limits::{ADMISSION_DELAY, FORWARD_QUANTUM_BYTES, PUBLISH_TIMEOUT};
 use rookery_base::mutants::Mutant;
@@ -32,6 +32,9 @@ pub const CONNECT_FLOOR: usize = 16;
 /// The target for CONNECTs exceeds the delay by at least this, because their commits follow each other. Larger batches
 /// clear a storm sooner, but a larger margin would delay other brokers' commits.
 const LEAST_CONNECT_MARGIN: Duration = Duration::from_millis(250);
+
+/// While connecting clients give up, all workers of the cluster turn to the same shard at this interval.
+const BEAT_MILLIS: u64 = 1000;
 
 /// Names a gate. Work with different bottlenecks has different gates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -309,6 +312,13 @@ impl Gates {
             }
         }
         gate?.next(now, |broker| lost.map_or(Load::Idle, |lost| lost.load(broker)), waits)
+    }
+
+    /// Lets connecting clients share their commits with those at other workers and nodes. Call it at each tick.
+    pub fn align_connects(&mut self, wall: UnixMillis) {
+        if let Some(gate) = self.all.get_mut(&GateId::Connects) {
+            gate.align(wall.0 / BEAT_MILLIS);
+        }
     }
 
     /// How many connections wait to publish.

@@ -105,6 +105,13 @@ impl Share {
         }
     }
 
+    /// See [`Waiters::align`]. Patient clients keep the order of their arrival.
+    pub fn align(&mut self, beat: u64) {
+        if self.patience.is_some() {
+            self.queue.align(beat);
+        }
+    }
+
     /// See [`Patience::note_given_up`].
     pub fn note_given_up(&mut self, now: Moment, waited: Option<Duration>) {
         if self.gate == GateId::Connects {
@@ -190,6 +197,17 @@ mod tests {
         let waiters = [(4000, 1), (3500, 2), (800, 1), (600, 1)];
         assert_eq!(turns(&mut impatient(waiters), Load::Idle), [4000, 800, 600, 3500]);
         assert_eq!(turns(&mut impatient(waiters), Load::Busy), [4000, 800, 3500, 600]);
+    }
+
+    #[test]
+    fn only_impatient_clients_follow_the_beat() {
+        let waiters = [(3000, 1), (2000, 2), (1000, 3)];
+        let (mut hurried, mut patient) = (impatient(waiters), impatient(waiters));
+        patient.patience = None;
+        for (share, expected) in [(&mut hurried, [1000, 3000, 2000]), (&mut patient, [3000, 2000, 1000])] {
+            share.align(1);
+            assert_eq!(turns(share, Load::Idle), expected);
+        }
     }
 
     #[test]

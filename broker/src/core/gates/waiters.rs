@@ -11,6 +11,9 @@ use rookery_base::ids::GroupId;
 
 use super::Waiting;
 
+/// [`Waiters::align`] goes around all shards in at most so many beats. Otherwise the last of many would wait for minutes.
+const BEATS_PER_LAP: u64 = 16;
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Order {
     /// Each run begins with the oldest waiter.
@@ -68,6 +71,8 @@ pub(super) struct Waiters {
     by_shard: BTreeMap<Option<GroupId>, VecDeque<Waiter>>,
     len: usize,
     run: Run,
+    /// See [`Waiters::align`].
+    beat: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -85,6 +90,13 @@ struct Run {
     first: Option<Moment>,
 }
 
+/// The position among so many `shards` for a beat. If a lap has to skip shards, the next one begins a shard later.
+fn position_at(beat: u64, shards: u64) -> usize {
+    let steps = shards.min(BEATS_PER_LAP);
+    let offset = beat / steps % shards.div_ceil(steps);
+    ((beat % steps * shards / steps + offset) % shards) as usize
+}
+
 impl Waiters {
     pub fn len(&self) -> usize {
         self.len
@@ -93,6 +105,17 @@ impl Waiters {
     pub fn push(&mut self, now: Moment, who: Waiting, shard: Option<GroupId>) {
         self.by_shard.entry(shard).or_default().push_back(Waiter { who, since: now });
         self.len += 1;
+    }
+
+    /// At each new `beat`, ends the run, and lets the shards' turns go on from a shard that follows from that number. Under
+    /// overload, every worker has waiters of every shard. So they all choose the same one, and share its commits.
+    pub fn align(&mut self, beat: u64) {
+        if std::mem::replace(&mut self.beat, beat) == beat || self.by_shard.is_empty() {
+            return;
+        }
+        if let Some(&shard) = self.by_shard.keys().nth(position_at(beat, self.by_shard.len() as u64)) {
+            self.run = Run { shard, left: 0, first: None };
+        }
     }
 
     /// Takes the next waiter. If that begins a run, the run has up to `run_length` of them.
@@ -147,6 +170,7 @@ impl Waiters {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
     use std::time::Duration;
 
     use super::*;
@@ -201,6 +225,29 @@ mod tests {
         let (mut waiters, nobody) = (waiting([(1, 1), (2, 2), (3, 1), (4, 1)]), by_deadline(0..10));
         let mut take = || next(&mut waiters, &nobody).or_else(|| next(&mut waiters, &Order::OldestFirst));
         assert_eq!(Vec::from_iter(std::iter::from_fn(&mut take)), [1, 3, 4, 2]);
+    }
+
+    #[test]
+    fn workers_that_are_at_different_shards_turn_to_the_same_one_at_a_new_beat() {
+        let order = by_deadline(0..0);
+        for passed_before in [1, 4, 7] {
+            let mut waiters = waiting((1..=40).map(|millis| (millis, millis % 4)));
+            (0..passed_before).for_each(|_| _ = next(&mut waiters, &order));
+            let shards = [(); 5].map(|()| {
+                waiters.align(6);
+                next(&mut waiters, &order).unwrap() % 4
+            });
+            assert_eq!(shards, [3, 3, 3, 0, 0]);
+        }
+    }
+
+    #[test]
+    fn the_beats_go_around_any_number_of_shards_quickly_and_leave_none_out() {
+        for shards in [1, 3, 16, 17, 64, 100, 1024] {
+            let positions = |beats| BTreeSet::from_iter((0..beats).map(|beat| position_at(beat, shards) as u64));
+            assert!(positions(BEATS_PER_LAP).last() >= Some(&(shards * 7 / 8)), "{shards}");
+            assert_eq!(positions(shards.next_multiple_of(BEATS_PER_LAP)), (0..shards).collect());
+        }
     }
 
     #[test]
