@@ -60,9 +60,11 @@ async fn a_burst_of_large_messages_does_not_fill_the_disk() {
     let cluster = with_all_shards(1).await;
     broker(&cluster, "anonymous", "--subscribe # --publish #").await;
     broker(&cluster, "update", "--set queued_bytes=1GiB").await;
+    // Anonymous queues would be full before the disk refuses anything.
+    admin(&cluster, "user create ann --password pw").await;
     let publishers = join_all((0..100).map(async |n| {
         let (mut away, _) =
-            Client::connect(&keeping(options(&cluster, 1, &format!("away-{n}")))).await.expect("connects");
+            Client::connect(&keeping(options(&cluster, 1, &format!("away-{n} ann pw")))).await.expect("connects");
         assert!(may_subscribe(&mut away, &n.to_string()).await);
         away.disconnect().await.expect("leaves");
         (n.to_string(), log_in(&cluster, 1, &format!("publisher-{n}")).await.expect("connects"))
@@ -78,7 +80,7 @@ async fn a_burst_of_large_messages_does_not_fill_the_disk() {
         }
     });
     join_all(bursts).await;
-    let (mut away, _) = Client::connect(&keeping(options(&cluster, 1, "away-0"))).await.expect("resumes");
+    let (mut away, _) = Client::connect(&keeping(options(&cluster, 1, "away-0 ann pw"))).await.expect("resumes");
     assert_eq!(next_message(&mut away).await.0, "0");
 }
 
