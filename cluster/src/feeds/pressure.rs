@@ -67,7 +67,8 @@ pub(super) struct Pressure {
 }
 
 impl Pressure {
-    /// Anonymous queues that have used up their part of the disk are treated as if they had filled their broker.
+    /// How full the broker's queues are. If its anonymous queues have reached their disk limit, the broker counts as full
+    /// for anonymous sessions only.
     fn fullness(&self, broker: BrokerId) -> Fullness {
         let own = self.fills.get(&broker).copied().unwrap_or_default();
         match self.anonymous_fills.get(&broker) {

@@ -107,8 +107,8 @@ impl Waiters {
         self.len += 1;
     }
 
-    /// At each new `beat`, ends the run, and lets the shards' turns go on from a shard that follows from that number. Under
-    /// overload, every worker has waiters of every shard. So they all choose the same one, and share its commits.
+    /// When `beat` changes, ends the current run and moves on to a shard that is computed from `beat`. Under overload,
+    /// every worker has waiters for every shard, so all workers pick the same shard. Their clients can then share commits.
     pub fn align(&mut self, beat: u64) {
         if std::mem::replace(&mut self.beat, beat) == beat || self.by_shard.is_empty() {
             return;

@@ -24,7 +24,8 @@ impl Scene {
         self.admitted(client, node, Terms { is_anonymous: true, ..terms })
     }
 
-    /// Gives the node a small disk with so many free bytes above its low watermark, which is three eighths of it.
+    /// Shrinks the node's disk until only `bytes` are free above the low watermark. On a small disk, the watermark is
+    /// three eighths of the disk's size.
     fn leave_spare(&self, node: Node, bytes: u64) {
         let disk = self.machine(node).disk.clone();
         disk.set_capacity(Some(u64::MAX));
@@ -42,7 +43,7 @@ impl Scene {
 
     #[track_caller]
     fn must_name_anonymous_clients(&self, node: Node) {
-        let expected = format!("the anonymous clients of broker {BROKER} in {NAMESPACE} have used up their part");
+        let expected = format!("anonymous clients of broker {BROKER} in {NAMESPACE} have reached their disk limit");
         self.must("the status names them", 10_000, || {
             self.cluster_status(node).warnings.iter().any(|warning| warning.starts_with(&expected))
         });

@@ -127,8 +127,8 @@ impl Table {
 }
 
 impl Totals {
-    /// So many obsolete bytes justify a copy of these records on a disk with `spare` bytes. A rewrite that doubles the spare
-    /// bytes is worth more effort, but it must free a sixteenth of what it copies.
+    /// The number of obsolete bytes at which a rewrite pays off on a disk with `spare` bytes. The rewrite must at least
+    /// double the spare space. It must also free a sixteenth of what it copies, which bounds write amplification.
     pub(in crate::retained) fn obsolete_worth_a_rewrite(self, spare: u64) -> u64 {
         spare.max(self.disk as u64 / 16)
     }

@@ -61,7 +61,7 @@ impl Seen<'_> {
     fn anonymous_without_disk(&self, broker: BrokerId, nodes: &[NodeId]) -> String {
         let (broker, nodes) = (self.broker(broker), self.nodes(nodes));
         format!(
-            "the anonymous clients of {broker} have used up their part of the disk of {nodes}, so their queues are full or their retained messages are refused"
+            "anonymous clients of {broker} have reached their disk limit on {nodes}: their queues are full, or their new retained messages are refused"
         )
     }
 
