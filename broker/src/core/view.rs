@@ -308,7 +308,7 @@ const NO_RETAINED_DISK: Ending = Ending::with(
 );
 const NO_DISK_FOR_ANONYMOUS: Ending = Ending::with(
     ReasonCode::QUOTA_EXCEEDED,
-    "this node's disk has too little room for more retained messages of anonymous clients",
+    "a disk has too little room for more retained messages of anonymous clients",
 );
 
 /// Whether this refusal lasts until retained messages are deleted, or a limit is raised.

@@ -69,7 +69,7 @@ pub(super) async fn run(feeds: Feeds) {
     let mut running: FuturesUnordered<BoxFuture<'static, Done>> = FuturesUnordered::new();
     let (mut commands, mut disk, mut looks_at_disk) = (None, DiskFill::Room, false);
     let (mut retained_written, mut new_segments) = (config.host.retained_written(), config.host.new_segments());
-    let mut last_written = (0, 0);
+    let (mut last_written, mut limits_anonymous) = ((0, 0), false);
     let mut pause = Box::pin(sleep(Duration::ZERO));
     loop {
         tokio::select! {
@@ -80,7 +80,7 @@ pub(super) async fn run(feeds: Feeds) {
                         log_disk(own.fill);
                     }
                     looks_at_disk = false;
-                    feeds.set_own_disk(own);
+                    limits_anonymous = feeds.set_own_disk(own);
                 }
             },
             // Retained messages or the log can fill a small disk between two rounds.
@@ -99,6 +99,7 @@ pub(super) async fn run(feeds: Feeds) {
                 config.weigh_unqueued(&feeds.0.pressure, &[disk]);
                 config.sources.set_lag(&config.shards, config.host.lag());
                 let may_refuse = disk != DiskFill::Room
+                    || limits_anonymous
                     || config.host.is_disk_short_for_retained()
                     || feeds.0.pressure.lock().is_any_disk_short();
                 if (is_busy || has_written || may_refuse) && !std::mem::replace(&mut looks_at_disk, true) {
@@ -203,14 +204,16 @@ async fn follow_terms(
     let mut commands = Vec::new();
     for (broker, known) in known {
         let limits = config.host.limits(broker);
-        let Fullness { fill, filled_by } = as_of.1.get(&broker).copied().unwrap_or_default();
-        let refuses_at_once =
-            filled_by.is_some() && fill == BrokerFill::Overfull && limits.each.when_full == WhenFull::Refuse;
+        let Fullness { fill, filled_by, anonymous } = as_of.1.get(&broker).copied().unwrap_or_default();
+        let is_identity_overfull =
+            filled_by.is_some() && fill == BrokerFill::Overfull || anonymous == BrokerFill::Overfull;
+        let refuses_at_once = is_identity_overfull && limits.each.when_full == WhenFull::Refuse;
         let terms = BrokerTerms {
             age: NonZeroU32::new(limits.each.age),
             session_expiry: limits.session_expiry,
             is_full: fill != BrokerFill::Room,
             filled_by,
+            is_full_for_anonymous: anonymous != BrokerFill::Room,
             refuses_at_once: refuses_at_once.then_some(limits.each),
         };
         commands.extend((terms != known).then_some(Command::Terms(broker, terms)));

@@ -1,7 +1,12 @@
 //! PURE. How full the disks of nodes are.
 
+use std::collections::BTreeMap;
+
+use rookery_base::ids::BrokerId;
 use rookery_base::level::Level;
 use rookery_base::limits::{disk_low_watermark, disk_reserve};
+use rookery_shard::BrokerFill;
+use rookery_storage::retained::AnonymousLimit;
 use serde::{Deserialize, Serialize};
 
 /// How full a disk is. That decides which brokers may still queue or retain messages on it.
@@ -46,27 +51,69 @@ impl OwnDisk {
     }
 }
 
+/// The brokers whose anonymous clients have reached a limit on the disks of some nodes. Each node judges its own disk.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct AnonymousLimits {
+    pub queued: BTreeMap<BrokerId, BrokerFill>,
+    pub retained: BTreeMap<BrokerId, AnonymousLimit>,
+}
+
+impl AnonymousLimits {
+    pub(super) fn len(&self) -> usize {
+        self.queued.len() + self.retained.len()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// The strictest limit of each broker.
+    pub(super) fn strictest<'a>(all: impl Iterator<Item = &'a Self>) -> Self {
+        let mut strictest = Self::default();
+        for limits in all {
+            keep_greater(&mut strictest.queued, &limits.queued);
+            keep_greater(&mut strictest.retained, &limits.retained);
+        }
+        strictest
+    }
+}
+
+fn keep_greater<T: Copy + Ord>(known: &mut BTreeMap<BrokerId, T>, others: &BTreeMap<BrokerId, T>) {
+    for (&broker, &other) in others {
+        known.entry(broker).and_modify(|it| *it = other.max(*it)).or_insert(other);
+    }
+}
+
 /// The fullest disks of some nodes, as they matter to one shard.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Disks {
     /// Of the nodes with a replica of the shard. These store its queues, and retained messages.
     pub replicas: DiskFill,
     /// Of the other nodes, which store retained messages too.
     pub others: DiskFill,
+    /// Of all these nodes. A shard's leader leaves out what it has heard on the link on which it reports.
+    pub anonymous: AnonymousLimits,
 }
 
 impl Disks {
-    /// The disk of one node.
-    pub(super) fn of_node(fill: DiskFill, has_replica: bool, level: Level) -> Self {
-        match has_replica {
-            true => Self { replicas: fill, others: DiskFill::Room },
-            false if level >= Level::ALL_DISKS => Self { replicas: DiskFill::Room, others: fill },
-            false => Self::default(),
-        }
+    /// All that release 0.2.0 can express.
+    pub(super) fn of_replicas(replicas: DiskFill) -> Self {
+        Self { replicas, ..Self::default() }
     }
 
-    pub(super) fn fullest(self, other: Self) -> Self {
-        Self { replicas: self.replicas.max(other.replicas), others: self.others.max(other.others) }
+    /// The disk of one node.
+    pub(super) fn of_node(fill: DiskFill, anonymous: AnonymousLimits, has_replica: bool, level: Level) -> Self {
+        let (replicas, others) = if has_replica { (fill, DiskFill::Room) } else { (DiskFill::Room, fill) };
+        if level >= Level::ALL_DISKS { Self { replicas, others, anonymous } } else { Self::of_replicas(replicas) }
+    }
+
+    /// What a node is told, given its `own` report and those of the `others`.
+    pub(super) fn fullest<'a>(own: &'a Self, others: impl Iterator<Item = &'a Self> + Clone) -> Self {
+        Self {
+            replicas: others.clone().map(|it| it.replicas).fold(own.replicas, DiskFill::max),
+            others: others.clone().map(|it| it.others).fold(own.others, DiskFill::max),
+            anonymous: AnonymousLimits::strictest(others.map(|it| &it.anonymous)),
+        }
     }
 }
 

@@ -138,8 +138,9 @@ impl Following {
     }
 
     pub(super) fn set_disk_fill(&mut self, fill: Disks) {
-        if std::mem::replace(&mut self.disk, fill) != fill {
+        if self.disk != fill {
             self.request(fill.request());
+            self.disk = fill;
         }
     }
 

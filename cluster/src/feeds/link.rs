@@ -22,7 +22,7 @@ use super::following::{Following, OutOfOrder};
 use super::pressure::Pressure;
 use super::source::until_leader;
 use super::wire::{Announced, Filter, Reply, Request};
-use super::{DiskFill, FeedsConfig, service};
+use super::{FeedsConfig, service};
 
 /// Pauses between links. They grow while links bring nothing. The longest is far shorter than the timeout of a barrier.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(400));
@@ -171,6 +171,7 @@ impl Link {
                     () = until_leader(consensus, self.shard, |now| is_other(now.leader)) => has_worked = true,
                 }
                 self.end_link();
+                self.change_disks(|it| it.on_link_lost(self.shard));
             }
             failures = if has_worked { 0 } else { failures.wrapping_add(1) };
             // The pause grows only after each replica was asked.
@@ -239,6 +240,14 @@ impl Link {
         let mut state = self.state.lock();
         state.following.end_link();
         std::mem::take(&mut state.requested).notify_one();
+    }
+
+    /// Changes what is known of the other nodes' disks, and passes their limits on to the store of retained messages.
+    fn change_disks(&self, change: impl FnOnce(&mut Pressure)) {
+        self.config.press(&self.pressure, |pressure| {
+            change(pressure);
+            self.config.host.set_retained_limits_of_peers(pressure.limits_of_peers().retained.clone());
+        });
     }
 
     fn pass_jobs(&self, jobs: impl Iterator<Item = (Consumer, Job)>) {
@@ -317,10 +326,10 @@ impl Link {
                 }
             }
             Reply::Confirmed(jobs) => self.state.lock().following.consumers.on_confirmed(jobs),
-            Reply::Disk(replicas) => return self.take(Reply::Disks(Disks { replicas, others: DiskFill::Room })),
+            Reply::Disk(replicas) => return self.take(Reply::Disks(Disks::of_replicas(replicas))),
             Reply::Disks(disks) => {
                 config.weigh_unqueued(&self.pressure, &[disks.replicas, disks.others]);
-                config.press(&self.pressure, |it| it.on_disks(shard, disks));
+                self.change_disks(|it| it.on_disks(shard, disks));
             }
             Reply::Usage { changes, is_whole } => return self.take(super::usage::detailed(changes, is_whole)),
             Reply::DetailedUsage { changes, is_whole } => {

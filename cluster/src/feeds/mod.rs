@@ -51,14 +51,14 @@ use rookery_shard::worker_api::{
     SharedWorkerPort,
 };
 use rookery_shard::{ClaimKey, Command, QueueSize, SessionCount, SessionTerms};
-use rookery_storage::retained::Lag;
+use rookery_storage::retained::{AnonymousLimit, Lag};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
 use self::appender::Appender;
 pub use self::backlogs::{BacklogEntry, BacklogHead, LastDrop, Retried, SharedBacklog};
-use self::disks::Disks;
+use self::disks::{AnonymousLimits, Disks};
 pub use self::disks::{DiskFill, OwnDisk};
 pub use self::inspect::{MessagesCursor, MessagesPart, copy_messages, with_dates};
 pub use self::link::Expected;
@@ -105,6 +105,10 @@ pub trait FeedsHost: Send + Sync + 'static {
     fn retained_written(&self) -> watch::Receiver<u64>;
     /// See [`Store::is_disk_short`](rookery_storage::retained::store::Store::is_disk_short).
     fn is_disk_short_for_retained(&self) -> bool;
+    /// See [`Store::anonymous_limits`](rookery_storage::retained::store::Store::anonymous_limits).
+    fn retained_limits(&self) -> BTreeMap<BrokerId, AnonymousLimit>;
+    /// Applies the limits that anonymous clients have reached on other nodes.
+    fn set_retained_limits_of_peers(&self, limits: BTreeMap<BrokerId, AnonymousLimit>);
     /// Those of these sessions of a shard that have ended. `None` if no replica answers.
     fn ended(&self, shard: GroupId, sessions: Vec<SessionId>) -> BoxFuture<'_, Option<Vec<SessionId>>>;
 }
@@ -300,10 +304,11 @@ impl Feeds {
 
     /// The brokers whose anonymous queues have used up their part of this node's disk.
     pub fn anonymous_without_disk(&self) -> Vec<BrokerId> {
-        self.0.pressure.lock().anonymous_without_disk()
+        self.0.pressure.lock().own_anonymous_fills().keys().copied().collect()
     }
 
-    fn set_own_disk(&self, disk: OwnDisk) {
+    /// Reports the disk to all shards. Returns whether anonymous clients have reached a limit on it.
+    fn set_own_disk(&self, disk: OwnDisk) -> bool {
         let Inner { config, links, pressure, .. } = &*self.0;
         let fill = disk.fill;
         // The disk of a node without replicas says nothing about the room for queues.
@@ -311,9 +316,13 @@ impl Feeds {
         let disk = if has_queues { disk } else { OwnDisk { spare: u64::MAX, ..disk } };
         config.weigh_unqueued(pressure, &[fill]);
         config.press(pressure, |it| it.on_own_disk(disk));
+        let queued = pressure.lock().own_anonymous_fills().clone();
+        let anonymous = AnonymousLimits { queued, retained: config.host.retained_limits() };
         for (shard, link) in links {
-            link.set_disk_fill(Disks::of_node(fill, config.sources.replica(*shard).is_some(), config.meta.level()));
+            let has_replica = config.sources.replica(*shard).is_some();
+            link.set_disk_fill(Disks::of_node(fill, anonymous.clone(), has_replica, config.meta.level()));
         }
+        !anonymous.is_empty()
     }
 
     /// A subscription to these filters is about to be proposed. Has the shard's leader announce them meanwhile, if it can.

@@ -8,7 +8,7 @@ use rookery_base::quota::counted_part;
 use rookery_shard::worker_api::{ANONYMOUS, Refusals};
 use rookery_shard::{BrokerFill, QueueLimits, QueueSize, ShardCeiling, ShortOwner, Total, WhenFull};
 
-use super::disks::{DiskFill, Disks, OwnDisk};
+use super::disks::{AnonymousLimits, DiskFill, Disks, OwnDisk};
 use super::usage::BrokerUsage;
 
 /// Stands among the shards for the disks that only retained messages need. No queue is in this group.
@@ -36,6 +36,8 @@ pub(super) struct Fullness {
     pub fill: BrokerFill,
     /// See [`rookery_shard::BrokerTerms::filled_by`].
     pub filled_by: Option<ShortOwner>,
+    /// See [`Total::anonymous`].
+    pub anonymous: BrokerFill,
 }
 
 /// What a command that queues messages tells its shard about a broker.
@@ -50,11 +52,13 @@ pub(super) struct BrokerRoom {
 #[derive(Debug, Default)]
 pub(super) struct Pressure {
     own_disk: OwnDisk,
-    /// Each shard's last report of [`Disks::others`].
-    other_disks: BTreeMap<GroupId, DiskFill>,
+    /// Each shard's last report.
+    disks: BTreeMap<GroupId, Disks>,
+    /// The strictest limits in those reports.
+    limits_of_peers: AnonymousLimits,
     /// Only brokers and shards with messages.
     usage: BTreeMap<BrokerId, BTreeMap<GroupId, BrokerUsage>>,
-    /// Only brokers for which it is not the default.
+    /// Only brokers for which it is not the default. It leaves out the limit for anonymous queues.
     fills: BTreeMap<BrokerId, Fullness>,
     /// The bytes in each broker's anonymous queues, if they reach [`ANONYMOUS_BYTES`].
     anonymous: BTreeMap<BrokerId, u64>,
@@ -67,13 +71,11 @@ pub(super) struct Pressure {
 }
 
 impl Pressure {
-    /// How full the broker's queues are. If its anonymous queues have reached their disk limit, the broker counts as full
-    /// for anonymous sessions only.
     fn fullness(&self, broker: BrokerId) -> Fullness {
-        let own = self.fills.get(&broker).copied().unwrap_or_default();
-        match self.anonymous_fills.get(&broker) {
-            Some(&fill) if own.fill == BrokerFill::Room => Fullness { fill, filled_by: Some(ANONYMOUS.into()) },
-            _ => own,
+        let anonymous = self.anonymous_fills.get(&broker).max(self.limits_of_peers.queued.get(&broker));
+        Fullness {
+            anonymous: anonymous.copied().unwrap_or_default(),
+            ..self.fills.get(&broker).copied().unwrap_or_default()
         }
     }
 
@@ -85,25 +87,28 @@ impl Pressure {
         shard: GroupId,
         shards: usize,
     ) -> BrokerRoom {
-        let Fullness { fill, filled_by } = self.fullness(broker);
+        let Fullness { fill, filled_by, anonymous } = self.fullness(broker);
         let filled_by = if fill == BrokerFill::Room { None } else { filled_by };
         let of_shard = |ceiling| ShardCeiling::new(ceiling, self.held_outside(broker, shard), shards);
         let overshoot = |owner| self.identities(broker).get(&owner).copied().unwrap_or_default() - limits.total;
         let raised = limits.ceiling.zip(filled_by).map(|(ceiling, owner)| ceiling + overshoot(owner));
-        let total = Total { ceiling: limits.ceiling.map(of_shard), filled_by, ceiling_of_others: raised.map(of_shard) };
-        BrokerRoom { each: limits.each, fill, total }
+        let (ceiling, ceiling_of_others) = (limits.ceiling.map(of_shard), raised.map(of_shard));
+        BrokerRoom { each: limits.each, fill, total: Total { ceiling, filled_by, ceiling_of_others, anonymous } }
     }
 
-    /// Lists a broker if its queues are full, or if one identity has used half of its limit.
+    /// Lists a broker if its queues or its anonymous queues are full, or if one identity has used half of its limit.
     pub(super) fn fills(&self) -> BTreeMap<BrokerId, Fullness> {
-        let brokers = self.fills.keys().chain(self.anonymous_fills.keys());
+        let brokers = self.fills.keys().chain(self.anonymous_fills.keys()).chain(self.limits_of_peers.queued.keys());
         brokers.map(|broker| (*broker, self.fullness(*broker))).collect()
     }
 
     /// The brokers whose anonymous queues have used up their part of this node's disk.
-    pub(super) fn anonymous_without_disk(&self) -> Vec<BrokerId> {
-        let is_enforced = |broker: &BrokerId| self.fullness(*broker).filled_by == Some(ANONYMOUS.into());
-        self.anonymous_fills.keys().copied().filter(is_enforced).collect()
+    pub(super) fn own_anonymous_fills(&self) -> &BTreeMap<BrokerId, BrokerFill> {
+        &self.anonymous_fills
+    }
+
+    pub(super) fn limits_of_peers(&self) -> &AnonymousLimits {
+        &self.limits_of_peers
     }
 
     /// Takes a shard's report of usage.
@@ -144,6 +149,7 @@ impl Pressure {
         let fullness = self.held(broker).map_or_else(Fullness::default, |held| Fullness {
             fill: BrokerFill::of(held, limits.total),
             filled_by: self.filled_by(broker, held, limits),
+            ..Fullness::default()
         });
         self.fills.remove(&broker);
         self.fills.extend((fullness != Fullness::default()).then_some((broker, fullness)));
@@ -235,8 +241,19 @@ impl Pressure {
     /// Takes a shard's report of disks.
     pub(super) fn on_disks(&mut self, shard: GroupId, disks: Disks) {
         self.on_disk(shard, disks.replicas);
-        self.other_disks.insert(shard, disks.others);
+        self.disks.insert(shard, disks);
+        self.update_limits_of_peers();
         self.update_retaining();
+    }
+
+    /// The other shards report the same limits of anonymous clients. A shard without a leader could never lift them.
+    pub(super) fn on_link_lost(&mut self, shard: GroupId) {
+        self.disks.entry(shard).and_modify(|disks| disks.anonymous = AnonymousLimits::default());
+        self.update_limits_of_peers();
+    }
+
+    fn update_limits_of_peers(&mut self) {
+        self.limits_of_peers = AnonymousLimits::strictest(self.disks.values().map(|it| &it.anonymous));
     }
 
     fn on_disk(&mut self, shard: GroupId, fill: DiskFill) {
@@ -259,7 +276,7 @@ impl Pressure {
     }
 
     fn update_retaining(&mut self) {
-        self.on_disk(RETAINING, self.other_disks.values().copied().fold(self.own_disk.fill, DiskFill::max));
+        self.on_disk(RETAINING, self.disks.values().map(|it| it.others).fold(self.own_disk.fill, DiskFill::max));
     }
 
     pub(super) fn is_any_disk_full(&self) -> bool {
@@ -351,7 +368,7 @@ mod tests {
             assert_eq!(refused(&pressure), [0; 0]);
             pressure.fills().remove(&BrokerId(1))
         };
-        let filled = |fill| Some(Fullness { fill, filled_by: Some(ANONYMOUS.into()) });
+        let filled = |fill| Some(Fullness { anonymous: fill, ..Fullness::default() });
         assert_eq!(fullness(79 * MIB, 80 * MIB), None);
         assert_eq!(fullness(80 * MIB, 80 * MIB), filled(BrokerFill::Full));
         assert_eq!(fullness(90 * MIB, 80 * MIB), filled(BrokerFill::Overfull));
@@ -364,9 +381,30 @@ mod tests {
         holds_anonymously(&mut pressure, 1, 10 * MIB);
         holds(&mut pressure, 2, 900 * MIB);
         pressure.on_own_disk(OwnDisk { fill: DiskFill::Room, spare: MIB });
-        assert_eq!(pressure.anonymous_without_disk(), []);
+        assert!(pressure.own_anonymous_fills().is_empty());
         holds(&mut pressure, 2, 0);
-        assert_eq!(pressure.anonymous_without_disk(), [BrokerId(1)]);
+        assert!(pressure.own_anonymous_fills().keys().eq(&[BrokerId(1)]));
+    }
+
+    #[test]
+    fn anonymous_queues_are_full_while_any_shard_reports_that_for_another_node() {
+        let (mut pressure, broker) = (Pressure::default(), BrokerId(1));
+        let mut report = |shard, fill: Option<BrokerFill>| {
+            let queued = fill.map(|fill| (broker, fill)).into_iter().collect();
+            let anonymous = AnonymousLimits { queued, ..<_>::default() };
+            pressure.on_disks(GroupId(shard), Disks { anonymous, ..Disks::default() });
+            assert!(pressure.own_anonymous_fills().is_empty(), "two nodes would confirm each other for ever");
+            let total = pressure.room(broker, BrokerQueueLimits::default(), SHARD, 2).total;
+            assert_eq!(pressure.fills().remove(&broker).unwrap_or_default().anonymous, total.anonymous);
+            total.anonymous
+        };
+        assert_eq!(report(2, Some(BrokerFill::Overfull)), BrokerFill::Overfull);
+        assert_eq!(report(1, Some(BrokerFill::Full)), BrokerFill::Overfull);
+        assert_eq!(report(2, None), BrokerFill::Full);
+        assert_eq!(report(1, None), BrokerFill::Room);
+        report(2, Some(BrokerFill::Full));
+        pressure.on_link_lost(GroupId(2));
+        assert_eq!(pressure.fills(), BTreeMap::new());
     }
 
     #[test]
@@ -387,7 +425,7 @@ mod tests {
     fn a_full_disk_without_replicas_refuses_retained_messages_and_no_queued_ones() {
         let mut pressure = Pressure::default();
         let refuses_retained = |pressure: &Pressure| pressure.refusals.lacks_any_disk(BrokerId(1));
-        pressure.on_disks(SHARD, Disks { replicas: DiskFill::Room, others: DiskFill::Full });
+        pressure.on_disks(SHARD, Disks { others: DiskFill::Full, ..Disks::default() });
         pressure.on_disks(GroupId(2), Disks::default());
         pressure.on_own_disk(OwnDisk::default());
         assert!(refuses_retained(&pressure));

@@ -10,7 +10,7 @@ use rookery_shard::worker_api::{Consumer, ConsumerOrder, FeedOrder, Job, Reader,
 use rookery_shard::{FilterChange, QueuedFilters};
 use rookery_storage::messages::{Amount, Key, Positions};
 
-use super::disks::{DiskFill, Disks};
+use super::disks::Disks;
 use super::expected::Expectations;
 use super::journal::Journal;
 use super::usage::ShardUsage;
@@ -70,6 +70,8 @@ struct Follower {
     /// Its readers that want removed messages.
     removed: Vec<Reader>,
     disk: Disks,
+    /// Whether no node has reported its disk since `told_disk` was checked.
+    knows_disks: bool,
     /// What it was last told about disks, and about what the queues hold.
     told_disk: Option<Disks>,
     told_usage: Option<Arc<ShardUsage>>,
@@ -114,7 +116,7 @@ impl Readers {
         self.links.remove(&link);
         self.expected.end_link(link);
         // The others may have to hear that the link's disk, or what it has expected, no longer counts.
-        self.wake_all();
+        self.on_disks_changed();
         self.by_queue.retain(|_, reading| reading.link != link);
         self.dispatchers.end_link(link);
         if self.links.is_empty() {
@@ -224,12 +226,12 @@ impl Readers {
                 self.dispatchers.on_order((link, consumer), order);
             }
             Request::Disk(replicas) => {
-                follower.disk = Disks { replicas, others: DiskFill::Room };
-                self.wake_all();
+                follower.disk = Disks::of_replicas(replicas);
+                self.on_disks_changed();
             }
             Request::Disks(disks) => {
                 follower.disk = disks;
-                self.wake_all();
+                self.on_disks_changed();
             }
             Request::Expect(ticket, filters) => {
                 self.expected.expect(link, ticket, filters);
@@ -342,7 +344,7 @@ impl Readers {
 
     /// The link's jobs, and what it has yet to be told about disks and about what the queues hold.
     pub(super) fn next_news(&mut self, link: LinkId) -> Vec<Reply> {
-        let fullest = self.links.values().map(|follower| follower.disk).fold(Disks::default(), Disks::fullest);
+        let disks = self.next_disks(link);
         let Some(follower) = self.links.get_mut(&link) else { return Vec::new() };
         let (mut plain, mut with_terms) = (Vec::new(), Vec::new());
         for (consumer, job) in std::mem::take(&mut follower.jobs) {
@@ -359,7 +361,7 @@ impl Readers {
             frames(confirmed.collect(), |(.., it)| 32 + 20 * it.ranges().len()).into_iter().map(Reply::Confirmed),
         );
         replies.extend(follower.removed.drain(..).map(Reply::Removed));
-        replies.extend((follower.told_disk.replace(fullest) != Some(fullest)).then(|| fullest.reply()));
+        replies.extend(disks);
         if let Some(now) =
             self.usage.as_ref().filter(|now| follower.told_usage.as_ref().is_none_or(|it| !Arc::ptr_eq(it, now)))
         {
@@ -367,6 +369,22 @@ impl Readers {
             replies.extend(now.reply_after(told.as_deref()));
         }
         replies
+    }
+
+    fn on_disks_changed(&mut self) {
+        self.links.values_mut().for_each(|follower| follower.knows_disks = false);
+        self.wake_all();
+    }
+
+    fn next_disks(&mut self, link: LinkId) -> Option<Reply> {
+        let own = &self.links.get(&link).filter(|follower| !follower.knows_disks)?.disk;
+        let others = self.links.iter().filter(|(other, _)| **other != link).map(|(_, follower)| &follower.disk);
+        let fullest = Disks::fullest(own, others);
+        let follower = self.links.get_mut(&link)?;
+        follower.knows_disks = true;
+        let reply = (follower.told_disk.as_ref() != Some(&fullest)).then(|| fullest.reply());
+        follower.told_disk = Some(fullest);
+        reply
     }
 
     /// The next reader of a link that may have messages. Call [`Readers::sent`] before its next turn.

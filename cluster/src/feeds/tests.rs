@@ -13,7 +13,7 @@ use rookery_shard::{
 };
 
 use super::appends::{Answered, AppendStream, Ended, Proposed};
-use super::disks::{DiskFill, Disks};
+use super::disks::{AnonymousLimits, DiskFill, Disks};
 use super::following::{Following, OutOfOrder};
 use super::pressure::BrokerRoom;
 use super::readers::{Readers, message_replies};
@@ -203,19 +203,34 @@ fn a_node_without_a_replica_reports_its_disk_once_all_nodes_understand_that() {
     [(1, A), (2, B)].into_iter().for_each(|(link, node)| readers.begin_link(link, node));
     let mut following = Following::default();
     following.begin_link();
-    let full_elsewhere = Reply::Disks(Disks { replicas: DiskFill::Room, others: DiskFill::Full });
+    let full_elsewhere = Reply::Disks(Disks { others: DiskFill::Full, ..Disks::default() });
     for (has_replica, level, expected) in [
         (true, Level::QUEUES_IN_USE, Reply::Disk(DiskFill::Full)),
         (false, Level::QUEUES_IN_USE, Reply::Disk(DiskFill::Room)),
         (false, Level::ALL_DISKS, full_elsewhere),
     ] {
-        following.set_disk_fill(Disks::of_node(DiskFill::Full, has_replica, level));
+        following.set_disk_fill(Disks::of_node(DiskFill::Full, AnonymousLimits::default(), has_replica, level));
         for request in following.take_requests() {
             assert!(level >= Level::ALL_DISKS || !matches!(request, Request::Disks(_)));
             readers.on_request(1, request);
         }
         assert_eq!(readers.next_news(2), [expected]);
     }
+    readers.end_link(1);
+    assert_eq!(readers.next_news(2), [Reply::Disk(DiskFill::Room)]);
+}
+
+#[test]
+fn the_limits_of_anonymous_clients_reach_the_other_nodes_once_all_understand_them() {
+    let mut readers = Readers::default();
+    [(1, A), (2, B)].into_iter().for_each(|(link, node)| readers.begin_link(link, node));
+    let anonymous =
+        AnonymousLimits { queued: [(BrokerId(1), rookery_shard::BrokerFill::Full)].into(), ..<_>::default() };
+    let report = |level| Disks::of_node(DiskFill::Room, anonymous.clone(), true, level);
+    assert_eq!(report(Level::QUEUES_IN_USE).request(), Request::Disk(DiskFill::Room));
+    readers.on_request(1, report(Level::ALL_DISKS).request());
+    assert_eq!(readers.next_news(1), [Reply::Disk(DiskFill::Room)]);
+    assert_eq!(readers.next_news(2), [Reply::Disks(report(Level::ALL_DISKS))]);
     readers.end_link(1);
     assert_eq!(readers.next_news(2), [Reply::Disk(DiskFill::Room)]);
 }

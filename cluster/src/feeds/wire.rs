@@ -30,7 +30,7 @@ pub(super) enum Request {
     Disk(DiskFill),
     /// Asks for the filters after this version, or for all.
     Filters(Option<u64>),
-    /// Replaces `Disk` while a node without a replica has little room. Needs `Level::ALL_DISKS`.
+    /// Replaces `Disk` while that cannot express the state of the disk. Needs `Level::ALL_DISKS`.
     Disks(Disks),
     /// The node proposes a subscription to these filters, and names it by a ticket. Asks for [`Reply::Announced`]. This
     /// and the later requests need `Level::EARLY_FILTERS`.
@@ -94,13 +94,17 @@ pub(super) struct Announced {
 
 impl Disks {
     /// In the form of release 0.2.0, if that can express it.
-    pub(super) fn request(self) -> Request {
-        if self.others == DiskFill::Room { Request::Disk(self.replicas) } else { Request::Disks(self) }
+    pub(super) fn request(&self) -> Request {
+        if *self == Self::of_replicas(self.replicas) {
+            Request::Disk(self.replicas)
+        } else {
+            Request::Disks(self.clone())
+        }
     }
 
     /// In the form of release 0.2.0, if that can express it.
-    pub(super) fn reply(self) -> Reply {
-        if self.others == DiskFill::Room { Reply::Disk(self.replicas) } else { Reply::Disks(self) }
+    pub(super) fn reply(&self) -> Reply {
+        if *self == Self::of_replicas(self.replicas) { Reply::Disk(self.replicas) } else { Reply::Disks(self.clone()) }
     }
 }
 
@@ -116,6 +120,7 @@ impl Request {
             Self::Await(_, nodes) => 40 + 20 * nodes.len(),
             Self::Expect(_, filters) => 40 + filters.iter().map(|(_, filter)| 24 + filter.len()).sum::<usize>(),
             Self::CountSessions(..) => 80,
+            Self::Disks(disks) => 40 + 20 * disks.anonymous.len(),
             _ => 40,
         }
     }

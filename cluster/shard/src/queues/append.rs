@@ -61,6 +61,8 @@ pub struct Total {
     pub filled_by: Option<ShortOwner>,
     /// The ceiling for those other queues. It leaves out what that identity has taken beyond the broker's limit.
     pub ceiling_of_others: Option<ShardCeiling>,
+    /// How the queues of anonymous sessions compare with their own limit, which follows the free disk space.
+    pub anonymous: BrokerFill,
 }
 
 /// Items of one broker.

@@ -7,8 +7,7 @@ use rookery_base::topics::name_hash;
 use rookery_storage::messages::Key;
 
 use super::append::{Addressed, Append, AppendRun, Item, Matching, Once, Publish, Receivers, Total};
-use super::identities::is_filled_by_another;
-use super::queue_limits::{Admission, Arrival, BrokerFill, WhenFull};
+use super::queue_limits::{Admission, Arrival, WhenFull};
 use super::queued::{Delivery, Queued, QueuedMessage, UNREAD};
 use crate::news::{Fate, Messages};
 use crate::{ClaimKey, Effect, Gate, Outcome, Queue, Refusal, ShardState};
@@ -155,13 +154,8 @@ impl ShardState {
         let message = QueuedMessage { queued_at: at, lifetime, topic: publish.topic, content: publish.content };
         let mut body = None;
         let taken = to.iter().filter_map(|&(queue, delivery)| {
-            // Usually no identity has filled the broker, and the queue need not be looked up.
-            let identity = total.filled_by.and_then(|_| self.queue(queue)?.identity);
-            let has_room = is_filled_by_another(total.filled_by, identity);
-            let (admission, ceiling) = match has_room {
-                true => (Admission { fill: BrokerFill::Room, ..admission }, &total.ceiling_of_others),
-                false => (admission, &total.ceiling),
-            };
+            let (fill, ceiling) = total.for_queue(run.fill, || self.queue(queue)?.identity);
+            let admission = Admission { fill, ..admission };
             let pushed = match ceiling {
                 Some(ceiling) => self.push_within(ceiling, queue, &message, admission),
                 None => self.push(queue, &message, admission),

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::queue_limits::QueueSize;
 use crate::worker_api::{ANONYMOUS, Owner};
-use crate::{ClaimKey, ShardState};
+use crate::{BrokerFill, ClaimKey, ShardCeiling, ShardState, Total};
 
 /// The lower half of an [`Owner`]. It fits into the padding of a queue, of which a node may have millions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -24,6 +24,27 @@ impl From<Owner> for ShortOwner {
 /// Whether a queue of `identity` has room in a full broker, because another identity has filled it.
 pub(super) fn is_filled_by_another(filled_by: Option<ShortOwner>, identity: Option<ShortOwner>) -> bool {
     filled_by.is_some() && filled_by != identity
+}
+
+impl Total {
+    /// How full the broker is for a queue of `identity`, and the ceiling for that queue. `fill` is that of all queues.
+    #[inline]
+    pub(super) fn for_queue(
+        &self,
+        fill: BrokerFill,
+        identity: impl FnOnce() -> Option<ShortOwner>,
+    ) -> (BrokerFill, &Option<ShardCeiling>) {
+        // Usually all identities are alike, and the queue need not be looked up.
+        if self.filled_by.is_none() && self.anonymous == BrokerFill::Room {
+            return (fill, &self.ceiling);
+        }
+        let identity = identity();
+        let own = if identity == Some(ANONYMOUS.into()) { self.anonymous } else { BrokerFill::Room };
+        match is_filled_by_another(self.filled_by, identity) {
+            true => (own, &self.ceiling_of_others),
+            false => (own.max(fill), &self.ceiling),
+        }
+    }
 }
 
 /// The identities whose queues hold the most bytes and the most messages of a broker, and the one that has filled the

@@ -310,13 +310,14 @@ impl Queue {
     /// Whether publishes for it must be refused, or links must wait for its client.
     pub(crate) fn is_full(&self, limits: QueueLimits, terms: BrokerTerms) -> bool {
         let (own, _) = self.limits(limits, BrokerFill::Room);
-        let is_large = self.size.reaches(SERVED_RESERVE) && !is_filled_by_another(terms.filled_by, self.identity);
-        let lacks_broker_room = terms.is_full && (is_large || self.excess().is_some_and(|it| it.is_exhausted));
-        // If one identity has filled the broker, workers still accept publishes. So all its queues count as full.
-        let has_filled_broker = terms.is_full && terms.filled_by.is_some() && terms.filled_by == self.identity;
+        let is_identity_full = terms.is_full_only_for(self.identity);
+        let is_limited = is_identity_full || terms.is_full && !is_filled_by_another(terms.filled_by, self.identity);
+        let is_beyond_ceiling = terms.is_full && self.excess().is_some_and(|it| it.is_exhausted);
+        let lacks_room = is_limited && self.size.reaches(SERVED_RESERVE) || is_beyond_ceiling;
         match self.demand_when_full(limits) {
-            Demand::Refuse => self.size.reaches(self.room(own)) || lacks_broker_room || has_filled_broker,
-            _ => self.is_read() && (self.size.reaches(own.most) || lacks_broker_room),
+            // While only one identity is at a limit, workers still accept publishes. So all its queues count as full.
+            Demand::Refuse => self.size.reaches(self.room(own)) || lacks_room || is_identity_full,
+            _ => self.is_read() && (self.size.reaches(own.most) || lacks_room),
         }
     }
 

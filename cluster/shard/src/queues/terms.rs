@@ -21,9 +21,19 @@ pub struct BrokerTerms {
     pub is_full: bool,
     /// The identity whose queues hold at least half of that limit, while all other queues together still have room.
     pub filled_by: Option<ShortOwner>,
-    /// Set to the limits of each queue when all queues of that identity must refuse publishes now. Without it, each queue
+    /// Whether the queues of anonymous sessions have reached their own limit.
+    pub is_full_for_anonymous: bool,
+    /// Set to the limits of each queue when all queues of a full identity must refuse publishes now. Without it, each queue
     /// starts to refuse after its next message. That is cheaper, because a large fleet has many filters to announce.
     pub refuses_at_once: Option<QueueLimits>,
+}
+
+impl BrokerTerms {
+    /// Whether `identity` has reached a limit that other identities have not.
+    pub(super) fn is_full_only_for(self, identity: Option<ShortOwner>) -> bool {
+        let has_filled_broker = self.is_full && self.filled_by.is_some() && self.filled_by == identity;
+        has_filled_broker || self.is_full_for_anonymous && identity == Some(ANONYMOUS.into())
+    }
 }
 
 /// The limits of one session's queue. `None`: that of its broker applies.
@@ -65,12 +75,10 @@ impl ShardState {
         {
             self.shorten_sessions(broker, most);
         }
-        // Anonymous queues can be full for the disk's sake, far below the ceiling.
-        let only_anonymous = terms.filled_by == Some(ANONYMOUS.into()) && terms.filled_by != old.filled_by;
-        if old.is_full && (!terms.is_full || only_anonymous) {
+        if old.is_full && !terms.is_full {
             self.forget_excess(broker);
         }
-        if old.is_full && terms != old {
+        if (old.is_full || old.is_full_for_anonymous) && terms != old {
             for id in self.full_queues_of(broker) {
                 self.admit_if_room(id);
             }

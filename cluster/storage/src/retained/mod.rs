@@ -37,5 +37,5 @@ pub use publisher::Publisher;
 pub use ranges::{Difference, Part, Range, Search};
 pub use record::{Record, Stamp, Time};
 pub use replication::{Members, Replication};
-pub use table::{Bounds, Cursor, Found, Page, Pages, RetainedFull, Source, Table, Totals};
+pub use table::{AnonymousLimit, Bounds, Cursor, Found, Page, Pages, RetainedFull, Source, Table, Totals};
 pub use timekeeping::{CLOCK_NOISE, Estimate, Lag};

@@ -21,6 +21,7 @@ use rookery_base::quota::{Holder, reserve};
 use self::bodies::Unwritten;
 pub(super) use self::bodies::{Offsets, Stored};
 use self::cache::Cache;
+pub use self::identities::AnonymousLimit;
 use self::identities::Identities;
 pub use self::read::{Cursor, Found, Page, Pages};
 use self::shares::Shares;

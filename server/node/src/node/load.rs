@@ -106,7 +106,7 @@ fn disk_shortage(cells: &Cells) -> Option<DiskShortage> {
 
 fn anonymous_without_disk(cells: &Cells) -> Vec<BrokerId> {
     let queueing = cells.running().filter_map(|cell| Some(cell.feeds.get()?.anonymous_without_disk()));
-    let retaining = cells.running().map(|cell| cell.store.anonymous_without_disk());
+    let retaining = cells.running().map(|cell| Vec::from_iter(cell.store.anonymous_limits().into_keys()));
     Vec::from_iter(BTreeSet::from_iter(queueing.chain(retaining).flatten()))
 }
 

@@ -18,8 +18,8 @@ use rookery_edge::auth::{anonymous_acl, names_of_users, owner_of_user, widest_ac
 use rookery_metadata::{Metadata, QueueRoom};
 use rookery_shard::worker_api::{ANONYMOUS, Owner};
 use rookery_shard::{ClaimKey, QueueLimits, QueueSize, SessionTerms};
-use rookery_storage::retained::Lag;
 use rookery_storage::retained::store::Store;
+use rookery_storage::retained::{AnonymousLimit, Lag};
 use tokio::sync::watch;
 
 use super::services::NodeServices;
@@ -150,6 +150,14 @@ impl FeedsHost for QueueHost {
 
     fn is_disk_short_for_retained(&self) -> bool {
         self.retained.is_disk_short()
+    }
+
+    fn retained_limits(&self) -> BTreeMap<BrokerId, AnonymousLimit> {
+        self.retained.anonymous_limits()
+    }
+
+    fn set_retained_limits_of_peers(&self, limits: BTreeMap<BrokerId, AnonymousLimit>) {
+        self.retained.set_anonymous_limits_of_peers(limits);
     }
 
     fn ended(&self, shard: GroupId, sessions: Vec<SessionId>) -> BoxFuture<'_, Option<Vec<SessionId>>> {

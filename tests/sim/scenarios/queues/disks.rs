@@ -138,17 +138,27 @@ fn queues_are_emptied_while_all_disks_are_at_their_reserve() {
 
 #[test]
 fn anonymous_retained_messages_are_refused_before_a_small_disk_refuses_their_broker() {
-    scene(|s| {
+    anonymous_clients_retain_until_refused(A);
+}
+
+#[test]
+fn anonymous_retained_messages_are_refused_before_the_small_disk_of_a_peer_refuses_their_broker() {
+    anonymous_clients_retain_until_refused(B);
+}
+
+/// The clients are at A, and the node `small` has a small disk.
+fn anonymous_clients_retain_until_refused(small: Node) {
+    scene(move |s| {
         let (guest, device) = (s.anonymous("bob", A, Terms::CLEAN), s.up("ann", A));
         let is_retained = |conn, topic: &str| s.takes_large(conn, topic, true);
-        s.leave_spare(A, 3_000_000);
+        s.leave_spare(small, 3_000_000);
         let retained = (10..99).take_while(|n| is_retained(guest, &format!("guest/{n}"))).count();
         s.run(2000);
         assert!(is_retained(device, "device"), "after {retained} anonymous messages");
         assert!((6..11).contains(&retained), "{retained} messages are not a quarter of the room");
         assert!(is_retained(guest, "guest/10"), "it replaces a message");
-        s.must_name_anonymous_clients(A);
-        s.machine(A).disk.set_capacity(None);
+        s.must_name_anonymous_clients(small);
+        s.machine(small).disk.set_capacity(None);
         s.run(2000);
         assert!(is_retained(guest, "guest/99"), "the node has noticed the new room");
         s.end();
@@ -176,15 +186,25 @@ fn a_small_disk_is_compacted_before_replaced_retained_messages_get_their_broker_
 #[test]
 #[ignore = "cluster: a further scenario"]
 fn anonymous_replacements_are_refused_first_on_a_disk_without_room_for_a_compaction() {
-    scene(|s| {
+    anonymous_clients_replace_until_refused(A);
+}
+
+#[test]
+#[ignore = "cluster: a further scenario"]
+fn anonymous_replacements_are_refused_first_if_a_peer_has_no_room_for_a_compaction() {
+    anonymous_clients_replace_until_refused(B);
+}
+
+fn anonymous_clients_replace_until_refused(small: Node) {
+    scene(move |s| {
         let (guest, device) = (s.anonymous("bob", A, Terms::CLEAN), s.up("ann", A));
         assert!((0..40).all(|n| s.takes_large(device, &format!("device/{n}"), true)));
-        s.leave_spare(A, 3_500_000);
+        s.leave_spare(small, 3_500_000);
         let replaced = (0..80).take_while(|_| s.takes_large(guest, "guest", true)).count();
         assert!((20..30).contains(&replaced), "{replaced} replacements");
-        s.must_name_anonymous_clients(A);
+        s.must_name_anonymous_clients(small);
         assert!(s.takes_large(device, "device/0", true));
-        s.machine(A).disk.set_capacity(None);
+        s.machine(small).disk.set_capacity(None);
         s.run(2000);
         assert!(s.takes_large(guest, "guest", true), "the node has noticed the new room");
         s.end();
@@ -193,22 +213,31 @@ fn anonymous_replacements_are_refused_first_on_a_disk_without_room_for_a_compact
 
 #[test]
 fn anonymous_queues_are_full_before_a_small_disk_refuses_their_broker() {
+    anonymous_queue_grows_until_full(A);
+}
+
+#[test]
+fn anonymous_queues_are_full_before_the_small_disk_of_a_peer_refuses_their_broker() {
+    anonymous_queue_grows_until_full(B);
+}
+
+fn anonymous_queue_grows_until_full(small: Node) {
     // With a limit of its own, the broker's queues do not follow the size of the disk.
     scene::scene_with(
         &[("queued_bytes", "1000000000")],
         |_| {},
-        |s| {
+        move |s| {
             s.disconnect(s.subscribes(s.anonymous("bob", A, Terms::KEEP), "large", AtLeastOnce));
             s.away("kay", A, AtLeastOnce);
             let publisher = s.up("ann", A);
-            s.leave_spare(A, 6_000_000);
+            s.leave_spare(small, 6_000_000);
             for round in 0..70 {
                 assert!(s.takes_large(publisher, "large", false), "message {round}");
             }
-            s.must_name_anonymous_clients(A);
+            s.must_name_anonymous_clients(small);
             let later = s.one_by_one(publisher, 1);
             s.resumes_to("kay", B, &later);
-            s.machine(A).disk.set_capacity(None);
+            s.machine(small).disk.set_capacity(None);
             let is_named = || s.cluster_status(A).warnings.iter().any(|warning| warning.contains("anonymous"));
             s.must("the node notices the new room", 10_000, || !is_named());
             s.end_without(&[Promise::P5]);

@@ -48,8 +48,7 @@ fn connected_sessions_share_one_reserve() {
 
 #[test]
 fn offline_sessions_give_the_reserve_back_unless_the_broker_had_room_since() {
-    let anonymous = Some(crate::worker_api::ANONYMOUS.into());
-    let full_for_anonymous = BrokerTerms { is_full: true, filled_by: anonymous, ..BrokerTerms::default() };
+    let full_for_anonymous = BrokerTerms { is_full_for_anonymous: true, ..BrokerTerms::default() };
     for terms in [None, Some(BrokerTerms::default()), Some(full_for_anonymous)] {
         let had_room = terms.is_some();
         let mut shard = Shard::at_ceiling();

@@ -64,6 +64,36 @@ fn only_the_identity_that_has_filled_the_broker_loses_messages() {
 }
 
 #[test]
+fn anonymous_queues_at_their_own_limit_lose_messages_whether_or_not_a_user_has_filled_the_broker() {
+    let mut shard = Shard::at(Level::LATEST, 1);
+    let user = Owner::new(7);
+    let owners = [("guest", Some(ANONYMOUS)), ("user", user), ("device", None)];
+    let clients = owners.map(|(client, owner)| shard.offline(client, owner));
+    for (fill, filled_by, queued) in [(BrokerFill::Room, None, [0, 1, 1]), (BrokerFill::Full, user, [0, 1, 2])] {
+        let mut command = append(shard.append(&append(0, &[])), &[publish("t", "m")]);
+        (command.runs[0].fill, command.runs[0].limits.when_full) = (fill, WhenFull::DropNewest);
+        let total = Total { filled_by: filled_by.map(Into::into), anonymous: BrokerFill::Full, ..Total::default() };
+        command.head.totals.insert(BROKER, total);
+        shard.append(&command);
+        assert_eq!(clients.each_ref().map(|client| shard.messages(client).len()), queued);
+    }
+}
+
+#[test]
+fn anonymous_queues_at_their_own_limit_refuse_beside_those_of_a_user_who_has_filled_the_broker() {
+    let mut shard = Shard::at(Level::LATEST, 1);
+    let owners = [("guest", Some(ANONYMOUS)), ("user", Owner::new(7)), ("device", None)];
+    let [guest, user, _] = owners.map(|(client, owner)| QueueId::from(shard.offline(client, owner).session));
+    let limits = QueueLimits { when_full: WhenFull::Refuse, ..append(0, &[]).runs[0].limits };
+    let anonymous = BrokerTerms { is_full_for_anonymous: true, refuses_at_once: Some(limits), ..<_>::default() };
+    let both = BrokerTerms { is_full: true, filled_by: Owner::new(7).map(Into::into), ..anonymous };
+    for (terms, refusing) in [(both, vec![guest, user]), (anonymous, vec![guest]), (BrokerTerms::default(), vec![])] {
+        shard.apply(&Command::Terms(BROKER, terms).encode());
+        assert_eq!(shard.state().full_queues_of(BROKER), refusing);
+    }
+}
+
+#[test]
 fn the_queues_of_that_identity_refuse_publishes_until_the_broker_has_room() {
     let mut shard = Shard::at(Level::LATEST, 1);
     let [guest, _] = [("guest", Some(ANONYMOUS)), ("device", None)].map(|(client, owner)| shard.offline(client, owner));
@@ -95,7 +125,10 @@ fn the_others_have_a_ceiling_of_their_own() {
     let [ceiling, ceiling_of_others] =
         [0, 1000].map(|bytes| Some(ShardCeiling::new(QueueSize { messages: u64::MAX, bytes }, <_>::default(), 1)));
     let mut command = append(shard.append(&append(0, &[])), &[publish("t", "m")]);
-    command.head.totals.insert(BROKER, Total { ceiling, filled_by: Some(ANONYMOUS.into()), ceiling_of_others });
+    command
+        .head
+        .totals
+        .insert(BROKER, Total { ceiling, filled_by: Some(ANONYMOUS.into()), ceiling_of_others, ..Total::default() });
     shard.append(&command);
     assert_eq!(clients.each_ref().map(|client| shard.messages(client).len()), [0, 1]);
 }

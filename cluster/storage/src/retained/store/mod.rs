@@ -55,7 +55,7 @@ use self::version_file::Versions;
 use self::writer::{FileState, Writer};
 pub use super::table::unstored::Unstored;
 use super::table::{CHANGES_AT_ONCE, Topics};
-use super::{Bounds, CopyEffect, Lag, Record, RetainedFull, Source, Table, Totals};
+use super::{AnonymousLimit, Bounds, CopyEffect, Lag, Record, RetainedFull, Source, Table, Totals};
 use crate::log::LogOpenError;
 
 /// Called when everything that was stored so far is on disk.
@@ -145,6 +145,8 @@ struct Shared {
     written: watch::Sender<u64>,
     /// See [`Store::set_spare_disk`].
     spare_disk: AtomicU64,
+    /// See [`Store::set_anonymous_limits_of_peers`].
+    limits_of_peers: RwLock<BTreeMap<BrokerId, AnonymousLimit>>,
     /// See [`Table::awaits_rewrite`]. It is changed with the table locked.
     is_rewrite_awaited: AtomicBool,
     /// See [`Store::borrowed_disk`].
@@ -215,6 +217,7 @@ impl Store {
             wake: Condvar::new(),
             written: watch::Sender::new(0),
             spare_disk: AtomicU64::new(u64::MAX),
+            limits_of_peers: RwLock::default(),
             is_rewrite_awaited: AtomicBool::new(false),
             borrowed_disk: config.borrowed_disk.clone(),
             sound: AtomicBool::new(opened.caught_up.is_some() && !opened.damaged),
@@ -273,9 +276,14 @@ impl Store {
         self.shared.table.read().is_disk_short(self.shared.spare_disk.load(Ordering::Relaxed))
     }
 
-    /// The brokers whose anonymous clients may retain no more because of that number.
-    pub fn anonymous_without_disk(&self) -> Vec<BrokerId> {
-        self.shared.table.read().anonymous_without_disk(self.shared.spare_disk.load(Ordering::Relaxed))
+    /// The limits that anonymous clients have reached because of that number.
+    pub fn anonymous_limits(&self) -> BTreeMap<BrokerId, AnonymousLimit> {
+        self.shared.table.read().anonymous_limits(self.shared.spare_disk.load(Ordering::Relaxed))
+    }
+
+    /// Sets the limits that they have reached on other nodes. Those apply here too, because every node stores every message.
+    pub fn set_anonymous_limits_of_peers(&self, limits: BTreeMap<BrokerId, AnonymousLimit>) {
+        *self.shared.limits_of_peers.write() = limits;
     }
 
     /// The bytes that running compactions take on disk. At least as many are freed when they end.
@@ -300,7 +308,10 @@ impl Store {
         let room = |bounds| table.room(broker, topic, message.len(), bounds);
         // Far from the limits, the publisher does not matter.
         room(Bounds { leaves_reserve: true, ..bounds }).or_else(|_| room(table.bounds_for(broker, message, bounds)))?;
-        table.room_on_disk(broker, topic, message, self.shared.spare_disk.load(Ordering::Relaxed))?;
+        table.room_on_disk(broker, topic, message, || {
+            let own = table.anonymous_limit(broker, self.shared.spare_disk.load(Ordering::Relaxed));
+            own.max(self.shared.limits_of_peers.read().get(&broker).copied())
+        })?;
         if bounds.messages_ceiling.min(bounds.bytes_ceiling) < usize::MAX {
             unstored.lock().add(&table, broker, topic, message.len(), bounds)?;
         }

@@ -1,8 +1,11 @@
 //! Shares a broker's limits of retained messages between its identities. [`Holdings`] has the rule.
 
+use std::collections::BTreeMap;
+
 use rookery_base::ids::BrokerId;
 use rookery_base::limits::ANONYMOUS_BYTES;
 use rookery_base::quota::Holdings;
+use serde::{Deserialize, Serialize};
 
 use super::{Bounds, RECORD_BYTES, RetainedFull, Table, Totals};
 use crate::retained::publisher::{ANONYMOUS, Identity, Publisher};
@@ -13,6 +16,15 @@ use crate::retained::slot::Slot;
 const REWRITE_FACTOR: u64 = 3;
 /// Anonymous clients may leave so many bytes of obsolete records on any disk. Fewer may not be worth a rewrite.
 const OBSOLETE_FLOOR: u64 = 4 * ANONYMOUS_BYTES;
+
+/// The limit that a broker's anonymous clients have reached on a disk. The stricter one is greater.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum AnonymousLimit {
+    /// They hold too much. They may still replace a message with one that is no larger.
+    Held,
+    /// They have left too many obsolete records. All their messages are refused.
+    Obsolete,
+}
 
 /// What each identity of a broker has retained.
 #[derive(Clone, Debug, Default)]
@@ -69,7 +81,7 @@ impl Table {
         }
     }
 
-    /// Whether [`Table::room_on_disk`] may refuse anything.
+    /// Whether any broker may have an [`AnonymousLimit`].
     pub(in crate::retained) fn is_disk_short(&self, spare: u64) -> bool {
         spare / REWRITE_FACTOR < self.totals.disk as u64 || self.awaits_rewrite(spare)
     }
@@ -79,34 +91,41 @@ impl Table {
         self.obsolete_anonymous.keys().any(|broker| self.has_too_much_obsolete(*broker, spare))
     }
 
-    /// The brokers for which [`Table::room_on_disk`] refuses new anonymous messages.
-    pub(in crate::retained) fn anonymous_without_disk(&self, spare: u64) -> Vec<BrokerId> {
+    /// The [`Table::anonymous_limit`] of each broker that has one.
+    pub(in crate::retained) fn anonymous_limits(&self, spare: u64) -> BTreeMap<BrokerId, AnonymousLimit> {
         if !self.is_disk_short(spare) {
-            return Vec::new();
+            return BTreeMap::new();
         }
-        let is_refused =
-            |broker: &BrokerId| self.holds_too_much(*broker, spare) || self.has_too_much_obsolete(*broker, spare);
-        self.brokers.keys().copied().filter(is_refused).collect()
+        self.brokers.keys().filter_map(|&broker| Some((broker, self.anonymous_limit(broker, spare)?))).collect()
     }
 
     /// Keeps a broker's anonymous clients within the `spare` bytes above the disk's low watermark. Otherwise they could take
     /// the disk to it, where the whole broker is refused.
+    pub(in crate::retained) fn anonymous_limit(&self, broker: BrokerId, spare: u64) -> Option<AnonymousLimit> {
+        if self.has_too_much_obsolete(broker, spare) {
+            Some(AnonymousLimit::Obsolete)
+        } else {
+            self.holds_too_much(broker, spare).then_some(AnonymousLimit::Held)
+        }
+    }
+
+    /// Refuses an anonymous message if the broker's `limit` applies to it.
     pub(in crate::retained) fn room_on_disk(
         &self,
         broker: BrokerId,
         topic: &str,
         message: &[u8],
-        spare: u64,
+        limit: impl FnOnce() -> Option<AnonymousLimit>,
     ) -> Result<(), RetainedFull> {
         if Publisher::identity_in(message) != Some(ANONYMOUS) {
             return Ok(());
         }
         let grows =
             || Totals::of(topic, Some(message.len())).disk > Totals::of_slot(topic, self.slot(broker, topic)).disk;
-        if self.has_too_much_obsolete(broker, spare) || self.holds_too_much(broker, spare) && grows() {
-            Err(RetainedFull::DiskForAnonymous)
-        } else {
-            Ok(())
+        match limit() {
+            Some(AnonymousLimit::Obsolete) => Err(RetainedFull::DiskForAnonymous),
+            Some(AnonymousLimit::Held) if grows() => Err(RetainedFull::DiskForAnonymous),
+            Some(AnonymousLimit::Held) | None => Ok(()),
         }
     }
 
@@ -151,7 +170,7 @@ mod tests {
         message.resize(100_000, 0);
         let record = Record { message: Some(message.clone().freeze()), ..put(stamp(0, 1), "") };
         let stores = |topic: &String| {
-            table.room_on_disk(BrokerId(1), topic, &message, spare).is_ok()
+            table.room_on_disk(BrokerId(1), topic, &message, || table.anonymous_limit(BrokerId(1), spare)).is_ok()
                 && table.merge(Moment::default(), BrokerId(1), topic, record.clone(), Source::Published)
         };
         (0..30).map(|n| n.to_string()).take_while(stores).count()
