@@ -107,6 +107,8 @@ impl Level {
     pub const BROKER_MOVES: Level = Level(14);
     /// Sessions reserve memory for delayed wills, and a claim can say that its broker has no room for another will.
     pub const BOUNDED_WILLS: Level = Level(14);
+    /// A shard names the version of its filters when a session is resumed.
+    pub const RESUMED_FILTERS_VERSION: Level = Level(14);
     /// The highest level that this binary supports.
     pub const LATEST: Level = Level(14);
 }

@@ -61,6 +61,10 @@ impl Retaining for Keeper {
         *self.unstored.lock() = Unstored::default();
     }
 
+    fn may_match(&self, broker: BrokerId, filter: &str) -> bool {
+        self.store.may_match(broker, filter)
+    }
+
     fn record(&self, broker: BrokerId, topic: &str) -> Poll<Option<Record>> {
         self.store.poll_record(broker, topic)
     }

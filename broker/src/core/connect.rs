@@ -220,7 +220,9 @@ impl Core {
                 self.on_session_stored(nonce, token, Err(SHARD_FULL), out);
             }
             ClaimEvent::Recalled { nonce, subscriptions } => self.on_recalled(nonce, subscriptions, out),
-            ClaimEvent::Resumed { nonce, subscriptions, queue } => self.on_resumed(nonce, &subscriptions, *queue, out),
+            ClaimEvent::Resumed { nonce, subscriptions, queue, is_announced } => {
+                self.on_resumed(nonce, &subscriptions, *queue, is_announced, out);
+            }
             ClaimEvent::Progressed { nonce, stored } => self.on_progressed(now, nonce, stored, out),
             ClaimEvent::Released { nonce } => self.gates.finish_disconnect(now, nonce),
             ClaimEvent::Refused { nonce, why, .. } => self.claim_refused(nonce, why, out),

@@ -5,7 +5,7 @@ use rookery_base::ids::Nonce;
 use rookery_shard::worker_api::{QueueState, Subscription};
 
 use super::clients::{Client, Resuming, Stage};
-use super::subscribe::BarrierWaiter;
+use super::subscribe::{BarrierWaiter, are_settled};
 use super::tenants::Options;
 use super::{ConnKey, Core, Effect};
 use crate::mqtt::codec::{Connect, ReasonCode};
@@ -33,7 +33,7 @@ impl Core {
     ) {
         if let Some(subscriptions) = subscriptions {
             // The shard of a new cluster may have yet to learn the level at which it has queues.
-            self.on_resumed(nonce, &subscriptions, QueueState::default(), out);
+            self.on_resumed(nonce, &subscriptions, QueueState::default(), false, out);
         } else if let Some(key) = self.clients.by_claim(nonce)
             && self.clients.resuming(key).is_some_and(|resuming| resuming.stage() == Stage::Loading)
         {
@@ -47,11 +47,14 @@ impl Core {
         nonce: Nonce,
         subscriptions: &[Subscription],
         queue: QueueState,
+        is_announced: bool,
         out: &mut Vec<Effect>,
     ) {
         let Some(key) = self.clients.by_claim(nonce) else { return };
         let Some(resuming) = self.clients.resuming(key).filter(|it| it.stage() == Stage::Loading) else { return };
         self.feeds.begin(resuming.client_mut(), queue);
+        let client = resuming.client_mut();
+        client.has_settled_subscriptions = is_announced && are_settled(client, subscriptions);
         self.announce(key, subscriptions, out);
     }
 

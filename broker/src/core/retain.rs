@@ -50,6 +50,10 @@ pub trait Retaining: Send + Sync + fmt::Debug {
     fn admit(&self, broker: BrokerId, topic: &str, bytes: Option<&[u8]>) -> Result<(Time, UnixMillis), Unkept>;
     /// The messages that were admitted so far are sent to the store now.
     fn flushed(&self) {}
+    /// False if the store certainly has no message that matches `filter`.
+    fn may_match(&self, _broker: BrokerId, _filter: &str) -> bool {
+        true
+    }
     /// The topic's record in the store: a message or a tombstone. Pending while it is fetched from disk.
     fn record(&self, broker: BrokerId, topic: &str) -> Poll<Option<Record>>;
 }

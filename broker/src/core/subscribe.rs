@@ -14,6 +14,7 @@ use rookery_base::mutants::Mutant;
 use rookery_base::topics::{name_hash, validate_filter};
 use rookery_shard::worker_api::Need;
 
+pub(super) use self::persist::are_settled;
 use super::clients::{Answer, Client};
 use super::consume::consumers_for;
 use super::gates::{GateId, Waiting};
@@ -126,8 +127,10 @@ impl Core {
         }
         let granted =
             subscribe.filters.iter().zip(before).zip(&answer.reasons).filter(|(_, reason)| !reason.is_error());
-        let filters = granted.map(|((wanted, before), _)| (wanted.filter.as_str().into(), before)).collect();
-        answer.waiting += usize::from(self.persist(key, packet_id, filters, &answer.reads, out));
+        let filters = Vec::from_iter(granted.map(|((wanted, before), _)| (wanted.filter.as_str().into(), before)));
+        if !self.is_stored_already(key, &filters, &answer.reads) {
+            answer.waiting += usize::from(self.persist(key, packet_id, filters, &answer.reads, out));
+        }
         self.answer_if_due(key, answer);
     }
 

@@ -439,7 +439,7 @@ impl Shard {
                 Outcome::Subscriptions { subscriptions: page, more: true } => subscriptions.extend(page),
                 Outcome::Resumed(last) => {
                     subscriptions.extend(last.subscriptions);
-                    break ClaimEvent::Resumed { nonce, subscriptions, queue: last.queue.into() };
+                    break ClaimEvent::Resumed { nonce, subscriptions, queue: last.queue.into(), is_announced: true };
                 }
                 _ => break ClaimEvent::Recalled { nonce, subscriptions: None },
             }

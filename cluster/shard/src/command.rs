@@ -21,8 +21,9 @@ use crate::worker_api::{Home, QueueState, SessionGrant, Subscription};
 
 /// Version of commands and outcomes that this binary writes.
 const VERSION: u8 = 1;
-/// Version of an [`Outcome`] that is followed by [`QueueState::original_id`]. Only moves set that, so it needs level 14.
-const WITH_ORIGINAL_ID: u8 = 2;
+/// Version of an [`Outcome`] that is followed by [`QueueState::original_id`] and [`Resumption::filters_version`]. Both
+/// need level 14.
+const EXTENDED_RESUMPTION: u8 = 2;
 
 /// What a claim is for: a client ID of a broker. A shared queue has its whole filter in place of a client ID.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -282,6 +283,9 @@ pub struct Resumption {
     pub queue: QueueState,
     /// The last incarnation of each node that has ended, see [`super::AppendHead::ended`].
     pub ended: Vec<Incarnation>,
+    /// A version of the shard's filters that has those of the session.
+    #[serde(skip)]
+    pub filters_version: Option<u64>,
 }
 
 /// Why a claim or a change was refused.
@@ -359,9 +363,10 @@ impl Outcome {
     /// Encodes it for the proposer.
     pub fn encode(&self) -> Bytes {
         if let Self::Resumed(resumption) | Self::GrantedResumed { resumption, .. } = self
-            && let Some(id) = resumption.queue.original_id
+            && let extension = (resumption.queue.original_id, resumption.filters_version)
+            && extension != (None, None)
         {
-            return encode(WITH_ORIGINAL_ID, &(self, id));
+            return encode(EXTENDED_RESUMPTION, &(self, extension));
         }
         encode(VERSION, self)
     }
@@ -369,14 +374,15 @@ impl Outcome {
     /// Decodes the answer of a shard.
     pub fn decode(bytes: &[u8]) -> Result<Self, UnknownCommand> {
         const WHAT: &str = "shard outcome";
-        if bytes.first() != Some(&WITH_ORIGINAL_ID) {
+        if bytes.first() != Some(&EXTENDED_RESUMPTION) {
             return decode(VERSION, bytes, WHAT);
         }
-        let (mut outcome, id): (Self, SessionId) = decode(WITH_ORIGINAL_ID, bytes, WHAT)?;
+        let (mut outcome, extension): (Self, (Option<SessionId>, Option<u64>)) =
+            decode(EXTENDED_RESUMPTION, bytes, WHAT)?;
         let (Self::Resumed(resumption) | Self::GrantedResumed { resumption, .. }) = &mut outcome else {
-            return Err(UnknownCommand(format!("{WHAT}: an original ID without a session")));
+            return Err(UnknownCommand(format!("{WHAT}: an extension without a session")));
         };
-        resumption.queue.original_id = Some(id);
+        (resumption.queue.original_id, resumption.filters_version) = extension;
         Ok(outcome)
     }
 }

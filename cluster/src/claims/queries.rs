@@ -52,7 +52,10 @@ impl Claims {
         if let (Some(Outcome::Resumed(resumption)), Some(feeds)) = (&outcome, self.0.feeds.get()) {
             feeds.note_ended(&resumption.ended);
         }
-        query.answered(outcome);
+        let shard = self.0.meta.group_of(query.key.broker, &query.key.client);
+        query.answered(outcome, |version| {
+            self.0.feeds.get().is_some_and(|it| it.are_filters_everywhere(shard, version))
+        });
     }
 
     async fn answer(self, mut query: Query) {

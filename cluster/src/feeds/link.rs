@@ -144,6 +144,10 @@ impl Link {
         let _ = self.everywhere.subscribe().wait_for(|everywhere| *everywhere >= Some(version)).await;
     }
 
+    pub(super) fn are_filters_everywhere(&self, version: u64) -> bool {
+        *self.everywhere.borrow() >= Some(version)
+    }
+
     /// Call it when the link, the awaited version, the live nodes or their versions have changed.
     pub(super) fn update_barrier(&self) {
         self.change(|following| {

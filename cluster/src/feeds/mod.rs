@@ -331,6 +331,11 @@ impl Feeds {
         self.0.links.get(&shard).filter(|_| is_possible).map(|link| link.expect(filters))
     }
 
+    /// Whether [`Feeds::await_filters`] would not have to wait.
+    pub fn are_filters_everywhere(&self, shard: GroupId, version: u64) -> bool {
+        self.0.links.get(&shard).is_some_and(|link| link.are_filters_everywhere(version))
+    }
+
     /// Waits until all workers of all live nodes have this version of a shard's filters, or those of them that were
     /// `expected`. False at the timeout.
     pub async fn await_filters(&self, shard: GroupId, version: u64, expected: Option<Expected>) -> bool {

@@ -6,6 +6,7 @@ mod limits;
 mod named;
 mod publishers;
 mod races;
+mod repeated;
 mod shared;
 
 use rookery_broker::mqtt::codec::QoS;

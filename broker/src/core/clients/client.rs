@@ -69,6 +69,9 @@ pub struct Client {
     pub(super) answers: Rare<Vec<Answer>>,
     /// Changes of subscriptions that the shard has yet to store.
     pub(super) persisting: Option<Box<Persisting>>,
+    /// Whether its shard has exactly its subscriptions, none of them marked as unread, and all nodes have their filters.
+    /// That is known only from the resumption of a session until the next change.
+    pub(in crate::core) has_settled_subscriptions: bool,
     /// A SUBSCRIBE that waits for the other nodes' counts.
     pub(super) counting: Option<Box<Counting>>,
     /// Filters for which it is counted as a subscriber. Only limited subscriptions are counted.
@@ -138,6 +141,7 @@ impl Client {
             has_unawaited: false,
             unawaited_routes: RouteSet::default(),
             wills_before: None,
+            has_settled_subscriptions: false,
             meter: Meter::default(),
             awaits_log: false,
             will_bytes: 0,

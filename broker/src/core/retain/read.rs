@@ -2,6 +2,7 @@
 
 use bytes::BytesMut;
 use rookery_base::clock::{Moment, UnixMillis};
+use rookery_base::ids::BrokerId;
 use rookery_base::limits::RETAINED_CHUNK_BYTES;
 use rookery_shard::worker_api::{Holder, SeenRetained};
 use rookery_shard::{Addressed, Item, Receivers};
@@ -100,6 +101,11 @@ impl Core {
         brings_retained(wanted, client.has_filter(&wanted.filter), client.settings())
     }
 
+    /// False if no acknowledged retained message matches `filter`.
+    pub(in crate::core) fn may_have_retained(&self, broker: BrokerId, filter: &str) -> bool {
+        self.retention.by.as_ref().is_some_and(|store| !self.retention.complete || store.may_match(broker, filter))
+    }
+
     /// Delivers a page of retained messages for a subscription.
     pub(in crate::core) fn on_retained(
         &mut self,
@@ -137,8 +143,12 @@ impl Core {
         let Some(session) = client.session_name().filter(|_| is_queued) else { return };
         // A repeated SUBSCRIBE has marked the subscription again, and only its own read may remove that mark.
         let is_last = page.next.is_none() && !client.reads_after_suback().any(|later| **later == *filter);
+        let removes_mark = is_last && !client.has_settled_subscriptions;
+        if is_last && !removes_mark && page.found.is_empty() {
+            return;
+        }
         // A report shares its commit with claims and releases. It could overtake messages, so the page must be empty.
-        if is_last
+        if removes_mark
             && page.found.is_empty()
             && let Some(report) = client.session_mut().report_retained_queued(filter)
         {
@@ -149,7 +159,7 @@ impl Core {
             });
         }
         let (route, broker) = (self.routes.to(Holder::Shard(session.shard)), client.broker());
-        if is_last {
+        if removes_mark {
             let done = Item::RetainedQueued { client: client.id(), epoch: client.epoch(), filter };
             self.routes.append(route, broker, |body| body.put_item(&done));
         }

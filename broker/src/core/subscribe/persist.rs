@@ -31,7 +31,42 @@ fn is_user(client: &Client) -> bool {
     matches!(client.admitted().principal, Principal::User(_))
 }
 
+/// Whether a resuming client would store its `subscriptions` exactly as the shard has them, if it repeated them. The groups
+/// of a hub's clients can also change in the shard.
+pub(in crate::core) fn are_settled(client: &Client, subscriptions: &[Subscription]) -> bool {
+    let marks = if is_user(client) { BY_USER } else { 0 };
+    !client.settings().is_hub
+        && subscriptions.iter().all(|(_, options)| options & (BY_USER | Options::UNREAD) == marks)
+        && exceeded_rights(client, subscriptions.iter().map(|(filter, options)| (&**filter, *options))).is_none()
+}
+
 impl Core {
+    /// Whether a SUBSCRIBE has left the session as its shard has it. Most clients repeat their subscriptions after each
+    /// CONNECT. `filters` and `reads` are as for [`Core::persist`].
+    pub(super) fn is_stored_already(
+        &self,
+        key: ConnKey,
+        filters: &[(Arc<str>, Option<u64>)],
+        reads: &[(usize, Arc<str>)],
+    ) -> bool {
+        let Some(client) = self.clients.served(key).filter(|client| client.has_settled_subscriptions) else {
+            return false;
+        };
+        let tenant = &self.tenants[client.tenant()];
+        let is_unchanged = |(filter, before): &(Arc<str>, Option<u64>)| {
+            // Other shards store the members of shared subscriptions and queues.
+            !is_shared(filter)
+                && client.settings().queue_for(filter).is_none()
+                && tenant.options(key, filter).map(Options::to_bits) == *before
+        };
+        // The shard would have to remember that these messages are owed.
+        let brings_retained = |(_, filter): &(usize, Arc<str>)| {
+            tenant.options(key, filter).is_some_and(|options| options.qos != QoS::AtMostOnce)
+                && self.may_have_retained(client.broker(), filter)
+        };
+        filters.iter().all(is_unchanged) && !reads.iter().any(brings_retained)
+    }
+
     /// Sends the current subscriptions to `filters` to the session's shard, if the session may outlive its connection.
     /// Each comes with the options that it gets back if the shard refuses. Returns whether the answer to `packet_id` must
     /// wait for the shard. `reads`: the filters that bring retained messages.
@@ -49,6 +84,7 @@ impl Core {
         }
         let token = self.barriers.next_token();
         let names = filters.iter().map(|(filter, _)| filter.clone()).collect();
+        client.has_settled_subscriptions = false;
         client.begin_persisting(Persisting { token, packet_id, filters });
         out.extend(self.changes_for_shard(key, token, names, reads));
         true
@@ -170,7 +206,8 @@ impl Core {
     /// As [`Core::persist`], but nobody waits for the answer. If the shard does not store the changes, the session's
     /// next connection has the subscriptions as they were.
     pub(in crate::core) fn persist_unawaited(&mut self, key: ConnKey, filters: Vec<Arc<str>>, out: &mut Vec<Effect>) {
-        if !filters.is_empty() && self.clients.served(key).is_some_and(|client| client.durable().is_some()) {
+        if let Some(client) = self.clients.active(key).filter(|it| it.durable().is_some() && !filters.is_empty()) {
+            client.has_settled_subscriptions = false;
             let token = self.barriers.next_token();
             out.extend(self.changes_for_shard(key, token, filters, &[]));
         }

@@ -47,6 +47,10 @@ impl Retaining for Keeper {
         Ok((Time(self.time.fetch_add(1, Ordering::AcqRel)), UnixMillis(1_000_000)))
     }
 
+    fn may_match(&self, _: BrokerId, filter: &str) -> bool {
+        filter.starts_with("retained")
+    }
+
     fn record(&self, _: BrokerId, _: &str) -> std::task::Poll<Option<Record>> {
         self.record.try_lock().map_or(std::task::Poll::Pending, |record| record.clone().into())
     }

@@ -14,6 +14,7 @@ mod backlogs;
 mod births;
 mod dropped;
 mod imported;
+mod repeated;
 mod resumed;
 mod shared;
 

@@ -167,6 +167,11 @@ impl ShardState {
         self.has_queues().then(filters)
     }
 
+    /// The version of [`ShardState::queued_filters`].
+    pub(crate) fn filters_version(&self) -> Option<u64> {
+        self.has_queues().then_some(self.queues.filters_version)
+    }
+
     /// The answer to `changes` of subscriptions that the shard has stored, if nodes must learn filters before SUBACK.
     pub(crate) fn filters_to_await(&self, changes: &[(Arc<str>, Option<u64>)]) -> Option<Outcome> {
         let awaits = self.has_queues() && changes.iter().any(|(filter, options)| is_queued(filter, *options));

@@ -378,7 +378,8 @@ impl ShardState {
                 let mut queue = self.queue(id).map(Queue::state).unwrap_or_default();
                 queue.original_id = self.queues.original_ids.get(&id.into()).copied();
                 let ended = self.expired.iter().map(|(node, number)| Incarnation { node: *node, number: *number });
-                Outcome::Resumed(Box::new(Resumption { subscriptions, queue, ended: ended.collect() }))
+                let filters_version = self.filters_version().filter(|_| self.level() >= Level::RESUMED_FILTERS_VERSION);
+                Outcome::Resumed(Box::new(Resumption { subscriptions, queue, ended: ended.collect(), filters_version }))
             }
             (_, page) => page,
         }

@@ -22,8 +22,9 @@ pub enum ClaimEvent {
     OverQuota { nonce: Nonce, token: u64 },
     /// The result of `Sessions::recall`: the session's subscriptions. `None` if the shard did not answer.
     Recalled { nonce: Nonce, subscriptions: Option<Vec<Subscription>> },
-    /// The result of `Sessions::recall` if the shard has the session's queue.
-    Resumed { nonce: Nonce, subscriptions: Vec<Subscription>, queue: Box<QueueState> },
+    /// The result of `Sessions::recall` if the shard has the session's queue. `is_announced`: all live nodes are known to
+    /// have the session's filters from the shard.
+    Resumed { nonce: Nonce, subscriptions: Vec<Subscription>, queue: Box<QueueState>, is_announced: bool },
     /// The result of `Sessions::progress`: whether the shard has stored the connection's oldest unanswered report.
     Progressed { nonce: Nonce, stored: bool },
     /// The shard has answered the release of a lost connection that nobody waits for. It paces further ones (R21).

@@ -115,8 +115,9 @@ impl Query {
         }
     }
 
-    /// Takes the outcome of the last [`Step::Propose`]. `None` if it did not come in time.
-    pub fn answered(&mut self, outcome: Option<Outcome>) {
+    /// Takes the outcome of the last [`Step::Propose`]. `None` if it did not come in time. `is_everywhere` tells whether all
+    /// live nodes have a version of the shard's filters.
+    pub fn answered(&mut self, outcome: Option<Outcome>, is_everywhere: impl FnOnce(u64) -> bool) {
         match &mut self.phase {
             Phase::Storing { nonce, token, stored, .. } => match outcome {
                 Some(Outcome::Done | Outcome::Spent) => {}
@@ -135,9 +136,10 @@ impl Query {
                         Some(std::mem::take(found))
                     }
                     Some(Outcome::Resumed(resumption)) => {
-                        let Resumption { subscriptions, queue, .. } = *resumption;
+                        let Resumption { subscriptions, queue, filters_version, .. } = *resumption;
                         let (nonce, subscriptions) = (*nonce, [std::mem::take(found), subscriptions].concat());
-                        self.phase = Phase::Done(ClaimEvent::Resumed { nonce, subscriptions, queue: queue.into() });
+                        let (queue, is_announced) = (queue.into(), filters_version.is_some_and(is_everywhere));
+                        self.phase = Phase::Done(ClaimEvent::Resumed { nonce, subscriptions, queue, is_announced });
                         return;
                     }
                     _ => None,
@@ -221,14 +223,26 @@ mod tests {
             let mut query = two_parts();
             for outcome in [first, Some(Outcome::Done)] {
                 assert_matches!(query.step(), Step::Propose(Proposal::Subscribe { .. }));
-                query.answered(outcome);
+                query.answered(outcome, |_| false);
             }
             assert_eq!(query.step(), end);
         }
         let mut query = two_parts();
         query.step();
-        query.answered(Some(Outcome::Refused(Refusal::QuotaExceeded)));
+        query.answered(Some(Outcome::Refused(Refusal::QuotaExceeded)), |_| false);
         assert_eq!(query.step(), answer(ClaimEvent::OverQuota { nonce: Nonce(2), token: 7 }));
+    }
+
+    #[test]
+    fn a_resumed_session_is_announced_only_if_all_nodes_have_its_version_of_the_filters() {
+        for (filters_version, expected) in [(Some(7), true), (Some(8), false), (None, false)] {
+            let (subscriptions, queue, ended) = Default::default();
+            let resumed = Outcome::Resumed(Box::new(Resumption { subscriptions, queue, ended, filters_version }));
+            let mut query = Query::recall((BY, WORKER), key(), Nonce(2));
+            query.answered(Outcome::decode(&resumed.encode()).ok(), |version| version <= 7);
+            let Step::Answer(_, ClaimEvent::Resumed { is_announced, .. }) = query.step() else { panic!("no answer") };
+            assert_eq!(is_announced, expected);
+        }
     }
 
     #[test]
@@ -240,13 +254,13 @@ mod tests {
         let recalled = |subscriptions| Step::Answer(WORKER, ClaimEvent::Recalled { nonce: Nonce(2), subscriptions });
         let mut query = Query::recall((BY, WORKER), key(), Nonce(2));
         assert_eq!(query.step(), read(None));
-        query.answered(Some(page("a", true)));
+        query.answered(Some(page("a", true)), |_| false);
         assert_eq!(query.step(), read(Some("a")));
-        query.answered(Some(page("b", false)));
+        query.answered(Some(page("b", false)), |_| false);
         assert_eq!(query.step(), recalled(Some(vec![("a".into(), 1), ("b".into(), 1)])));
         let mut query = Query::recall((BY, WORKER), key(), Nonce(2));
         query.step();
-        query.answered(None);
+        query.answered(None, |_| false);
         assert_eq!(query.step(), recalled(None));
     }
 }

@@ -32,8 +32,12 @@ fn loading(w: &mut World) -> (ConnKey, Nonce) {
 
 /// The shard answers with one subscription. Returns the token of its barrier.
 fn loaded(w: &mut World, nonce: Nonce, filter: &str) -> u64 {
-    let resumed =
-        ClaimEvent::Resumed { nonce, subscriptions: vec![(filter.into(), 1)], queue: QueueState::default().into() };
+    let resumed = ClaimEvent::Resumed {
+        nonce,
+        subscriptions: vec![(filter.into(), 1)],
+        queue: QueueState::default().into(),
+        is_announced: true,
+    };
     let effects = w.step(Input::Claim(resumed));
     let [Effect::Subscribe { token, .. }] = effects[..] else { panic!("{effects:?}") };
     token

@@ -23,6 +23,18 @@ fn the_answer_to_a_claim_has_the_session_unless_that_is_large() {
 }
 
 #[test]
+fn a_resumption_names_the_version_of_the_filters_once_all_nodes_can_decode_that() {
+    for level in [Level::QUEUES_IN_USE, Level::RESUMED_FILTERS_VERSION] {
+        let mut shard = Shard::at(level, 1);
+        let Client { key, on, nonce, .. } = shard.subscriber("c", &[("t", 1)]);
+        let outcome = shard.propose(on, Proposal::Recall { key, nonce, after: None });
+        let Outcome::Resumed(resumption) = outcome else { panic!("{outcome:?}") };
+        let version = shard.state().queued_filters().map(|filters| filters.version);
+        assert_eq!(resumption.filters_version, version.filter(|_| level == Level::RESUMED_FILTERS_VERSION));
+    }
+}
+
+#[test]
 fn only_the_current_connection_can_report_that_retained_messages_are_queued() {
     let mut shard = Shard::new();
     let earlier = shard.subscriber("c", &[("a", 1 | UNREAD), ("b", 1 | UNREAD)]);

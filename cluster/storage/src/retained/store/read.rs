@@ -18,6 +18,9 @@ use crate::retained::{Cursor, Difference, Digests, Page, Pages, Part, Range, Rec
 /// Records with their topics.
 type Records = Vec<(String, Record)>;
 
+/// The most topics that [`Store::may_match`] examines.
+const QUICK_STEPS: usize = 16;
+
 impl Store {
     /// Passes a page to `then`: at once if its messages are in memory, and otherwise on another thread. The `post` of
     /// each of its messages has returned by then.
@@ -39,6 +42,14 @@ impl Store {
             then(page.unwrap_or_else(|| Page::retry(&filter, after)));
         };
         self.shared.read_later(broker, Box::new(read));
+    }
+
+    /// False if no message matches `filter`. It reads no file, and gives up after a few topics.
+    pub fn may_match(&self, broker: BrokerId, filter: &str) -> bool {
+        let most = Pages { messages: 1, bytes: 1, steps: QUICK_STEPS };
+        let (found, next) =
+            self.shared.table.read().matching(broker, filter, None, self.cluster_time(), most, |_| true);
+        !found.is_empty() || next.is_some()
     }
 
     /// The current record of a topic, which may not be on disk yet.

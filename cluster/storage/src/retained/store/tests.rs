@@ -613,6 +613,17 @@ fn anonymous(time: u64) -> Write {
 }
 
 #[test]
+fn a_quick_search_denies_a_match_only_if_there_is_none() {
+    let store = Store::open(&dir(), Arc::new(MemDisk::new(1)), config(&Arc::default())).unwrap();
+    (0..100).for_each(|n| _ = take(&store, write(&format!("state/{n}/door"), 1, Some("open"))));
+    take(&store, write("state/99/lamp", 1, Some("on")));
+    take(&store, write("state/7/door", 2, None));
+    work(&store);
+    let filters = ["state/1/door", "state/+/lamp", "state/7/#", "commands/#"];
+    assert_eq!(filters.map(|filter| store.may_match(B, filter)), [true, true, false, false]);
+}
+
+#[test]
 fn anonymous_clients_that_are_refused_for_their_obsolete_records_get_a_rewrite() {
     let disk = MemDisk::new(1);
     let config = StoreConfig { compact_least: 1 << 30, ..config(&Arc::default()) };
