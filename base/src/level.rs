@@ -90,8 +90,8 @@ impl Level {
     pub const WORK_QUEUES: Level = Level(14);
     /// A node that has been replaced does not count towards the majority for retained messages.
     pub const RETAINED_WITHOUT_DEAD: Level = Level(14);
-    /// A node reports its full disk also to the shards of which it has no replica, and reports the disk limits that
-    /// anonymous clients have reached.
+    /// A node reports a full disk to all shards, even those it does not replicate. It also reports when anonymous clients
+    /// reach their disk limit.
     pub const ALL_DISKS: Level = Level(14);
     /// A backup pins the messages of all shards before it copies them.
     pub const PINNED_BACKUPS: Level = Level(14);

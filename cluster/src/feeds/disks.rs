@@ -91,7 +91,7 @@ pub(super) struct Disks {
     pub replicas: DiskFill,
     /// Of the other nodes, which store retained messages too.
     pub others: DiskFill,
-    /// Of all these nodes. A shard's leader leaves out what it has heard on the link on which it reports.
+    /// The limits reached on any of these nodes. The leader does not send a node's own report back to it.
     pub anonymous: AnonymousLimits,
 }
 

@@ -96,7 +96,8 @@ impl Pressure {
         BrokerRoom { each: limits.each, fill, total: Total { ceiling, filled_by, ceiling_of_others, anonymous } }
     }
 
-    /// Lists a broker if its queues or its anonymous queues are full, or if one identity has used half of its limit.
+    /// Lists the brokers that are at or near a queue limit. Either the broker is full, or its anonymous clients have reached
+    /// their disk limit, or one identity has used half of the broker's limit.
     pub(super) fn fills(&self) -> BTreeMap<BrokerId, Fullness> {
         let brokers = self.fills.keys().chain(self.anonymous_fills.keys()).chain(self.limits_of_peers.queued.keys());
         brokers.map(|broker| (*broker, self.fullness(*broker))).collect()

@@ -69,8 +69,8 @@ pub struct Client {
     pub(super) answers: Rare<Vec<Answer>>,
     /// Changes of subscriptions that the shard has yet to store.
     pub(super) persisting: Option<Box<Persisting>>,
-    /// Whether its shard has exactly its subscriptions, none of them marked as unread, and all nodes have their filters.
-    /// That is known only from the resumption of a session until the next change.
+    /// True if the shard has the same subscriptions, no retained messages are pending, and all nodes have the filters.
+    /// It can only be set when a session is resumed. Sending any change to the shard clears it.
     pub(in crate::core) has_settled_subscriptions: bool,
     /// A SUBSCRIBE that waits for the other nodes' counts.
     pub(super) counting: Option<Box<Counting>>,

@@ -31,8 +31,8 @@ fn is_user(client: &Client) -> bool {
     matches!(client.admitted().principal, Principal::User(_))
 }
 
-/// Whether a resuming client would store its `subscriptions` exactly as the shard has them, if it repeated them. The groups
-/// of a hub's clients can also change in the shard.
+/// Whether this client could repeat its stored `subscriptions` without changing anything in the shard. This is never true
+/// in a hub, because the hub's API can change subscriptions directly in the shard.
 pub(in crate::core) fn are_settled(client: &Client, subscriptions: &[Subscription]) -> bool {
     let marks = if is_user(client) { BY_USER } else { 0 };
     !client.settings().is_hub

@@ -1,4 +1,4 @@
-//! Clients that repeat their subscriptions after they have resumed their sessions.
+//! Tests clients that resume a session and then send the same SUBSCRIBE again.
 
 use super::*;
 
@@ -10,7 +10,7 @@ fn a_repeated_subscription_takes_no_round_trip_unless_it_brings_a_retained_messa
             s.away("kay", A, AtLeastOnce);
             s.run(2000);
             let (kay, ann) = (s.resumes_to("kay", A, &[]), s.up("ann", B));
-            // The first subscription was confirmed early, so this node may still have to ask who has its filter.
+            // Node A may not know yet that all nodes have the filter. It finds out during this SUBSCRIBE.
             s.disconnect(s.subscribes(kay, "t", AtLeastOnce));
             s.run(2000);
             let kay = s.resumes_to("kay", A, &[]);

@@ -1,4 +1,4 @@
-//! Clients that repeat their subscriptions after they have resumed their session.
+//! Tests when a repeated SUBSCRIBE needs a commit, and when the worker can answer it at once.
 
 use rookery_base::ids::SessionId;
 use rookery_shard::BY_USER;

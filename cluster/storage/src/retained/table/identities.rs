@@ -147,7 +147,7 @@ impl Table {
 
 impl Totals {
     /// The number of obsolete bytes at which a rewrite pays off on a disk with `spare` bytes. The rewrite must at least
-    /// double the spare space. It must also free a sixteenth of what it copies, which bounds write amplification.
+    /// double the spare space. To limit extra disk writes, it must also free at least 1 byte for every 16 it copies.
     pub(in crate::retained) fn obsolete_worth_a_rewrite(self, spare: u64) -> u64 {
         spare.max(self.disk as u64 / 16)
     }
