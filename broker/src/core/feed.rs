@@ -175,7 +175,7 @@ impl Core {
         let [now, later] =
             [false, client.admitted().ingest().is_none()].map(|it| feed.stop(at, session.open_publishes(it)));
         let later = (later != now).then(|| report(Progress { stop: Some(later), ..Progress::default() }));
-        out.extend(client.session_mut().last_reports(now).into_iter().map(report));
+        out.extend(client.session_mut().last_reports(self.clock, now).into_iter().map(report));
         later
     }
 
@@ -343,7 +343,7 @@ impl Core {
         let (nonce, epoch, broker) = (client.nonce(), client.epoch(), client.broker());
         let is_limited = self.tenants[client.tenant()].memory_limit().is_some();
         let timed = timed || reports_early(client);
-        while let Some(progress) = client.session_mut().take_report(timed) {
+        while let Some(progress) = client.session_mut().take_report(now, timed) {
             out.push(Effect::Progress { nonce, epoch, progress: progress.into() });
         }
         let Some(feed) = client.session_mut().feed_mut() else { return };
@@ -351,6 +351,7 @@ impl Core {
         let terms = || CreditTerms {
             now,
             target: self.gates.feed_target(self.feeds.sharding.round_trip(shard)),
+            commit_target: self.gates.report_target(),
             floor: self.feeds.readers.floor_of(broker, key),
             is_limited,
         };

@@ -351,6 +351,11 @@ impl Gates {
         (self.targets.delay / 2).max(round_trip + round_trip / 4)
     }
 
+    /// How long the commit of a feed's report may take.
+    pub fn report_target(&self) -> Duration {
+        self.targets.of(GateId::Subscribes)
+    }
+
     /// Sets the targets for the gates that open from now on.
     pub fn set_targets(&mut self, targets: Targets) {
         self.targets = targets;

@@ -150,7 +150,7 @@ impl Core {
         // A report shares its commit with claims and releases. It could overtake messages, so the page must be empty.
         if removes_mark
             && page.found.is_empty()
-            && let Some(report) = client.session_mut().report_retained_queued(filter)
+            && let Some(report) = client.session_mut().report_retained_queued(self.clock, filter)
         {
             return out.push(Effect::Progress {
                 nonce: client.nonce(),

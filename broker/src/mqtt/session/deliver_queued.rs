@@ -140,7 +140,7 @@ impl Session {
     /// # Errors
     /// As [`Session::pump`].
     pub fn on_progress_stored(&mut self, now: Moment, out: &mut OutBuffer) -> Result<(), Ending> {
-        let Some(stored) = self.feed_mut().map(Feed::on_stored) else { return Ok(()) };
+        let Some(stored) = self.feed_mut().map(|feed| feed.on_stored(now)) else { return Ok(()) };
         let mut released = Vec::new();
         for entry in self.window.unacknowledged.iter_mut().filter(|entry| entry.stage == Stage::Reporting(stored)) {
             entry.stage = Stage::Releasing;
@@ -153,20 +153,20 @@ impl Session {
     }
 
     /// The feed's next report that is due. `timed`: also one that could wait, unless an earlier one is unanswered.
-    pub fn take_report(&mut self, timed: bool) -> Option<Progress> {
-        self.window.feed.as_mut()?.take_report(timed, &self.window.unacknowledged)
+    pub fn take_report(&mut self, now: Moment, timed: bool) -> Option<Progress> {
+        self.window.feed.as_mut()?.take_report(now, timed, &self.window.unacknowledged)
     }
 
     /// Reports that all retained messages for `filter` are queued. `None` if acknowledgements wait to be reported, or too
     /// many reports are in flight.
-    pub fn report_retained_queued(&mut self, filter: &str) -> Option<Progress> {
-        self.window.feed.as_mut()?.report_retained_queued(filter, &self.window.unacknowledged)
+    pub fn report_retained_queued(&mut self, now: Moment, filter: &str) -> Option<Progress> {
+        self.window.feed.as_mut()?.report_retained_queued(now, filter, &self.window.unacknowledged)
     }
 
     /// The reports of a connection that ends.
-    pub fn last_reports(&mut self, stop: Stop) -> Vec<Progress> {
+    pub fn last_reports(&mut self, now: Moment, stop: Stop) -> Vec<Progress> {
         let Some(feed) = &mut self.window.feed else { return Vec::new() };
-        feed.last_reports(stop, &self.window.unacknowledged)
+        feed.last_reports(now, stop, &self.window.unacknowledged)
     }
 
     /// See [`Session::check_deadlines`].

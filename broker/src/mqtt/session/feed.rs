@@ -7,6 +7,7 @@
 mod credit;
 
 use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
 
 use rookery_base::clock::{Moment, UnixMillis};
 use rookery_base::ids::{GroupId, SessionId};
@@ -48,6 +49,11 @@ pub struct Feed {
     arrived: VecDeque<Arrived>,
     arrived_cost: u64,
     credit: Credit,
+    /// The messages before this position were queued before the connection began.
+    backlog_end: u64,
+    /// Whether it reads those while its reports are late. Later messages are exempt, because a subscriber must keep up with
+    /// its publishers.
+    is_throttled: bool,
     /// How many of its messages are [`Unacknowledged`].
     in_flight: usize,
     /// The positions and bytes of the birth messages that were sent after one of those. [`SEND_WINDOW`] bounds them.
@@ -85,6 +91,8 @@ pub struct Feed {
     reports: VecDeque<Report>,
     /// The number of reports that are answered.
     answered: u32,
+    /// How long the last of those took.
+    last_commit: Duration,
 }
 
 /// What a feed waits for after it has put messages back.
@@ -120,6 +128,7 @@ struct Report {
     committed: u64,
     /// The bytes of its finished messages.
     bytes: u64,
+    sent_at: Moment,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -147,6 +156,8 @@ impl Feed {
             arrived: VecDeque::new(),
             arrived_cost: 0,
             credit: Credit::default(),
+            backlog_end: next,
+            is_throttled: false,
             in_flight: releasing.count() as usize,
             births: VecDeque::new(),
             stuck_since: None,
@@ -168,6 +179,7 @@ impl Feed {
             has_received: false,
             reports: VecDeque::new(),
             answered: 0,
+            last_commit: Duration::ZERO,
             wants,
             rewound_to: None,
             pause: None,
@@ -248,15 +260,28 @@ impl Feed {
         if !self.is_credit_due() || self.pause.is_some() {
             return None;
         }
-        let more = u32::try_from(self.credit.renew(terms(), self.arrived.is_empty())).unwrap_or(u32::MAX);
+        let mut terms = terms();
+        self.is_throttled = self.next < self.backlog_end && self.commit_delay(terms.now) > terms.commit_target;
+        if self.is_throttled {
+            // Every round is then late, so the credit shrinks.
+            terms.target = Duration::ZERO;
+        }
+        let more = u32::try_from(self.credit.renew(terms, self.arrived.is_empty())).unwrap_or(u32::MAX);
         (more > 0).then_some(FeedOrder::Credit(more))
+    }
+
+    /// How long the last answered report took, or the age of the oldest unanswered one if that is greater.
+    fn commit_delay(&self, now: Moment) -> Duration {
+        let age = self.reports.front().map_or(Duration::ZERO, |report| now.since(report.sent_at));
+        age.max(self.last_commit)
     }
 
     /// Credit also waits for commits. Otherwise a feed whose leader is on this node could use all CPU time and never see
     /// a delay.
     fn is_credit_due(&self) -> bool {
         let uncommitted = || self.step_bytes + self.reports.iter().map(|report| report.bytes).sum::<u64>();
-        self.credit.is_due() && uncommitted() < MOST_UNCOMMITTED * self.credit.report_bytes()
+        let most_reports = if self.is_throttled { 1 } else { MOST_UNCOMMITTED };
+        self.credit.is_due() && uncommitted() < most_reports * self.credit.report_bytes()
     }
 
     /// Whether a broker with [small queues](super::Ceilings::has_small_queues) needs the timed report now.
@@ -271,13 +296,19 @@ impl Feed {
             || is_awaited && self.has_unreported() && self.reports.is_empty()
     }
 
-    pub(super) fn take_report(&mut self, timed: bool, sent: &Unacknowledged) -> Option<Progress> {
-        (self.must_report() || timed && self.has_unreported() && self.reports.is_empty()).then(|| self.report(sent))
+    pub(super) fn take_report(&mut self, now: Moment, timed: bool, sent: &Unacknowledged) -> Option<Progress> {
+        (self.must_report() || timed && self.has_unreported() && self.reports.is_empty())
+            .then(|| self.report(now, sent))
     }
 
-    pub(super) fn report_retained_queued(&mut self, filter: &str, sent: &Unacknowledged) -> Option<Progress> {
+    pub(super) fn report_retained_queued(
+        &mut self,
+        now: Moment,
+        filter: &str,
+        sent: &Unacknowledged,
+    ) -> Option<Progress> {
         let is_quiet = !self.has_unreported() && self.reports.len() < RETAINED_REPORTS;
-        is_quiet.then(|| Progress { retained_queued: Some(filter.into()), ..self.report(sent) })
+        is_quiet.then(|| Progress { retained_queued: Some(filter.into()), ..self.report(now, sent) })
     }
 
     /// How the connection leaves the queue if it ends `at` this time.
@@ -297,16 +328,16 @@ impl Feed {
         is_cleared
     }
 
-    pub(super) fn last_reports(&mut self, stop: Stop, sent: &Unacknowledged) -> Vec<Progress> {
+    pub(super) fn last_reports(&mut self, now: Moment, stop: Stop, sent: &Unacknowledged) -> Vec<Progress> {
         let mut reports = Vec::new();
         while self.steps.len() > REPORT_STEPS {
-            reports.push(self.report(sent));
+            reports.push(self.report(now, sent));
         }
-        reports.push(Progress { stop: Some(stop), ..self.report(sent) });
+        reports.push(Progress { stop: Some(stop), ..self.report(now, sent) });
         reports
     }
 
-    fn report(&mut self, sent: &Unacknowledged) -> Progress {
+    fn report(&mut self, now: Moment, sent: &Unacknowledged) -> Progress {
         let (mut finished, mut received, mut completed, mut bytes) = (Vec::new(), Vec::new(), Vec::new(), 0);
         for (position, step) in self.steps.drain(..self.steps.len().min(REPORT_STEPS)) {
             let one = || position..position + 1;
@@ -322,7 +353,7 @@ impl Feed {
         (self.step_bytes, self.has_received) = (self.step_bytes - bytes, self.has_received && self.has_unreported());
         let open = sent.first_position().into_iter().chain(self.steps.iter().map(|(position, _)| *position));
         let committed = open.fold(self.arrived.front().map_or(self.next, |it| it.position), u64::min);
-        self.reports.push_back(Report { committed, bytes });
+        self.reports.push_back(Report { committed, bytes, sent_at: now });
         Progress {
             finished: finished.into(),
             bytes,
@@ -333,8 +364,11 @@ impl Feed {
     }
 
     /// The shard has stored the oldest unanswered report. Returns its number, see [`Stage::Reporting`].
-    pub(super) fn on_stored(&mut self) -> u32 {
-        self.committed = self.reports.pop_front().map_or(0, |report| report.committed).max(self.committed);
+    pub(super) fn on_stored(&mut self, now: Moment) -> u32 {
+        if let Some(report) = self.reports.pop_front() {
+            self.committed = report.committed.max(self.committed);
+            self.last_commit = now.since(report.sent_at);
+        }
         self.answered = self.answered.wrapping_add(1);
         self.answered
     }

@@ -34,6 +34,41 @@ fn round(w: &mut World, conn: ConnKey) -> (usize, Vec<Effect>) {
     (count, reports)
 }
 
+/// The client reads all that it can get without a commit, and its reports are committed after `commit_ms`. Returns the KiB read.
+fn read_until_commit(w: &mut World, conn: ConnKey, commit_ms: u64) -> usize {
+    let (counts, reports): (Vec<_>, Vec<_>) = (0..20).map(|_| round(w, conn)).unzip();
+    w.now = w.now + Duration::from_millis(commit_ms);
+    w.perform(reports.into_iter().flatten().collect());
+    counts.iter().sum::<usize>() * MESSAGE_KIB
+}
+
+/// The client reads for a few rounds, and its reports are committed after `commit_ms`.
+fn begin_reading(w: &mut World, conn: ConnKey, commit_ms: u64) {
+    let reports = Vec::from_iter((0..5).flat_map(|_| round(w, conn).1));
+    assert!(!reports.is_empty());
+    w.now = w.now + Duration::from_millis(commit_ms);
+    w.perform(reports);
+}
+
+#[test]
+fn a_backlog_is_throttled_after_a_late_commit_until_one_is_on_time() {
+    let mut w = World::new();
+    let conn = with_backlog(&mut w);
+    begin_reading(&mut w, conn, 300);
+    let (throttled, recovered) = (read_until_commit(&mut w, conn, 10), read_until_commit(&mut w, conn, 10));
+    assert!(throttled < 1500 && recovered > 3000, "{throttled} and {recovered} KiB");
+}
+
+#[test]
+fn a_backlog_is_throttled_while_a_report_is_overdue() {
+    let mut w = World::new();
+    let conn = with_backlog(&mut w);
+    let _unanswered = Vec::from_iter((0..5).map(|_| round(&mut w, conn)));
+    w.now = w.now + Duration::from_millis(300);
+    let read = read_until_commit(&mut w, conn, 10);
+    assert!(read < 1500, "{read} KiB");
+}
+
 #[test]
 fn a_backlog_waits_while_its_acknowledgements_are_not_committed() {
     let mut w = World::new();

@@ -25,6 +25,8 @@ pub struct CreditTerms {
     pub now: Moment,
     /// How long the messages for a whole credit may take.
     pub target: Duration,
+    /// How long the commit of a report may take.
+    pub commit_target: Duration,
     /// The bytes that each round adds, however late it is. At least [`FIRST`] are added.
     pub floor: u64,
     /// Whether the broker has no memory to spare.
@@ -118,7 +120,8 @@ mod tests {
     const KIB: u64 = 1 << 10;
 
     fn terms(millis: u64, is_limited: bool) -> CreditTerms {
-        CreditTerms { now: Moment(Duration::from_millis(millis)), target: TARGET, floor: 0, is_limited }
+        let now = Moment(Duration::from_millis(millis));
+        CreditTerms { now, target: TARGET, commit_target: TARGET, floor: 0, is_limited }
     }
 
     /// Feeds with endless backlogs share a path that carries so many KiB a millisecond. Returns the KiB that arrive in

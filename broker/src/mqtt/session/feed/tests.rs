@@ -11,7 +11,7 @@ use super::*;
 use crate::mqtt::codec::{Ack, Connect, Forwardable, Packet, ReasonCode, Sender, Version, decode, split};
 use crate::mqtt::session::{Dropped, FedTerms, Marks, Message, OutBuffer, Reading, Session, Settings};
 
-const NOW: Moment = Moment(std::time::Duration::ZERO);
+const NOW: Moment = Moment(Duration::ZERO);
 
 #[derive(Debug, PartialEq, Eq)]
 enum Sent {
@@ -103,11 +103,11 @@ fn a_resumed_queue_releases_first_and_marks_what_may_have_been_sent() {
     );
     client.session.on_pubcomp(NOW, &mut client.out, id(4)).unwrap();
     [9, 6].into_iter().for_each(|packet_id| client.puback(packet_id));
-    assert_eq!(client.session.take_report(false), None, "it can wait");
+    assert_eq!(client.session.take_report(NOW, false), None, "it can wait");
     let (finished, completed) = (positions([5..6, 8..9]), positions(Some(3..4)));
     let stop = client.feed().stop(UnixMillis(0), OpenPublishes::default());
     assert_eq!(
-        client.session.last_reports(stop),
+        client.session.last_reports(NOW, stop),
         [Progress {
             finished,
             bytes: 6,
@@ -132,13 +132,13 @@ fn an_identifier_is_used_again_only_when_the_end_of_its_last_use_is_stored() {
         }
         sent += ids.len() as u64;
         ids.into_iter().filter(|id| *id != 1).for_each(|id| client.puback(id));
-        while client.session.take_report(true).is_some() {
+        while client.session.take_report(NOW, true).is_some() {
             client.stored();
         }
     }
     assert_eq!(sent, SEND_WINDOW);
     client.puback(1);
-    assert!(client.session.take_report(false).is_some(), "a message waits for this report");
+    assert!(client.session.take_report(NOW, false).is_some(), "a message waits for this report");
     assert_eq!(client.sent(), []);
     client.stored();
     assert_eq!(client.sent(), [Sent::Publish { id: 1, dup: false }]);
@@ -153,13 +153,13 @@ fn each_pubrel_waits_for_the_report_that_has_its_pubrec() {
         client.session.on_pubrec(NOW, &mut client.out, &Ack::new(id(packet_id), ReasonCode::SUCCESS)).unwrap();
     };
     pubrec(&mut client, 1);
-    assert_eq!(client.session.take_report(false).unwrap().received, positions(Some(0..1)));
+    assert_eq!(client.session.take_report(NOW, false).unwrap().received, positions(Some(0..1)));
     [2, 1].into_iter().for_each(|packet_id| pubrec(&mut client, packet_id));
-    assert_eq!((client.sent(), client.session.take_report(false)), (vec![], None));
+    assert_eq!((client.sent(), client.session.take_report(NOW, false)), (vec![], None));
     client.stored();
     assert_eq!(client.sent(), [Sent::Pubrel(1)]);
     assert!(client.session.on_pubcomp(NOW, &mut client.out, id(2)).is_err());
-    assert_eq!(client.session.take_report(false).unwrap().received, positions(Some(1..2)));
+    assert_eq!(client.session.take_report(NOW, false).unwrap().received, positions(Some(1..2)));
     client.stored();
     assert_eq!(client.sent(), [Sent::Pubrel(2)]);
 }
@@ -176,7 +176,7 @@ fn a_forbidden_message_is_dropped_and_released_if_the_client_may_have_it() {
     client.arrive(0..3, QoS::ExactlyOnce, &[0, 1]);
     assert_eq!(client.sent(), [Sent::Publish { id: 3, dup: false }]);
     assert_eq!(Vec::from_iter(client.session.take_unsent().iter().map(|it| it.why)), [Dropped::Forbidden; 2]);
-    let report = client.session.take_report(false).unwrap();
+    let report = client.session.take_report(NOW, false).unwrap();
     assert_eq!((report.finished, report.received), (positions(Some(0..2)), positions(Some(0..1))));
     client.stored();
     assert_eq!(client.sent(), [Sent::Pubrel(1)]);
@@ -187,7 +187,8 @@ fn credit_returns_and_grows_only_as_messages_are_sent() {
     let mut client = Client::new(QueueState::default());
     client.arrive(0..1024, QoS::AtLeastOnce, &[]);
     let cost = Stretch::cost_of(&[0; 6]);
-    let terms = || CreditTerms { now: NOW, target: std::time::Duration::from_millis(250), floor: 0, is_limited: false };
+    let target = Duration::from_millis(250);
+    let terms = || CreditTerms { now: NOW, target, commit_target: target, floor: 0, is_limited: false };
     assert_eq!(client.feed().take_credit(terms), Some(FeedOrder::Credit((1024 * cost + credit::FIRST) as u32)));
     client.arrive(1024..3000, QoS::AtLeastOnce, &[]);
     assert_eq!(
@@ -195,6 +196,25 @@ fn credit_returns_and_grows_only_as_messages_are_sent() {
         (None, 1976),
         "the client's window is full"
     );
+}
+
+#[test]
+fn a_late_report_limits_the_credit_only_for_messages_from_before_the_connection() {
+    let sizes_kib = [3000, 2048].map(|backlog| {
+        let mut client =
+            Client::new(QueueState { waiting: positions(Some(0..backlog)), next: backlog, ..QueueState::default() });
+        let (target, commit_target) = (Duration::from_secs(10), Duration::from_millis(250));
+        let terms = |now| CreditTerms { now, target, commit_target, floor: 0, is_limited: false };
+        client.arrive(0..1024, QoS::AtLeastOnce, &[]);
+        assert!(client.feed().take_credit(|| terms(NOW)).is_some());
+        (1..=1024).for_each(|packet_id| client.puback(packet_id));
+        assert!(client.session.take_report(NOW, false).is_some());
+
+        client.arrive(1024..2048, QoS::AtLeastOnce, &[]);
+        assert!(client.feed().take_credit(|| terms(NOW + 2 * commit_target)).is_some());
+        client.feed().credit.size() >> 10
+    });
+    assert_eq!(sizes_kib, [32, 64]);
 }
 
 #[test]
