@@ -2,6 +2,7 @@
 
 pub(crate) mod access;
 pub(crate) mod accounts;
+mod allocator;
 pub(crate) mod audit;
 pub(crate) mod backlogs;
 pub(crate) mod bench;

@@ -87,6 +87,7 @@ pub(super) fn serve_with(command: &ServeCommand, failed: &dyn Fn(NodeError) -> F
         tracing::warn!(%error, "cannot start the watchdog; after a crash, the other nodes will wait for this node's lease");
         None
     });
+    super::allocator::start_releasing().map_err(Failure::refused)?;
     let running = watchdog.as_ref().map(|watchdog| watchdog.running);
     let served = runtime.block_on(async {
         let stop = stop_signal()?;

@@ -10,6 +10,7 @@ mod flood;
 mod listeners;
 mod log;
 mod manual;
+mod memory;
 mod proxies;
 mod refusals;
 mod scheduled_backups;
