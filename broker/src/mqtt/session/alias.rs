@@ -72,22 +72,23 @@ impl OutboundAliases {
         Self { maximum, known: Rare::default() }
     }
 
-    /// The same head with an alias: beside the topic the first time, in place of it from then on.
+    /// The same head with an alias: beside the topic the first time, in place of it from then on. `None` if the
+    /// topic gets no alias.
     #[inline]
-    pub fn shorten<'h>(&mut self, head: PublishHead<'h>) -> PublishHead<'h> {
-        if self.maximum == 0 { head } else { self.alias(head) }
+    pub fn shorten<'h>(&mut self, head: &PublishHead<'h>) -> Option<PublishHead<'h>> {
+        if self.maximum == 0 { None } else { self.alias(head) }
     }
 
-    fn alias<'h>(&mut self, head: PublishHead<'h>) -> PublishHead<'h> {
+    fn alias<'h>(&mut self, head: &PublishHead<'h>) -> Option<PublishHead<'h>> {
         if let Some(&alias) = self.known.get(head.topic) {
-            return PublishHead { topic: "", topic_alias: Some(alias), ..head };
+            return Some(PublishHead { topic: "", topic_alias: Some(alias), ..*head });
         }
         let next = self.known.len() as u16 + 1;
         if next > self.maximum || head.topic.len() > ALIASED_TOPIC_BYTES {
-            return head;
+            return None;
         }
         self.known.made().insert(head.topic.into(), next);
-        PublishHead { topic_alias: Some(next), ..head }
+        Some(PublishHead { topic_alias: Some(next), ..*head })
     }
 }
 
@@ -112,7 +113,7 @@ mod tests {
                 subscription_ids: &[],
                 message_expiry: None,
             };
-            let short = aliases.shorten(head);
+            let short = aliases.shorten(&head).unwrap_or(head);
             (short.topic.to_owned(), short.topic_alias)
         };
         assert_eq!(shorten("a"), ("a".into(), Some(1)));

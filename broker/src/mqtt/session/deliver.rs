@@ -78,12 +78,12 @@ impl Session {
                 return Delivery::Dropped(Dropped::SlowSubscriber);
             }
             let head = message.head(qos, retain, None, ids);
-            return self.write(out, message, head, tight);
+            return self.write(out, message, &head, tight);
         }
         if self.window.idle() && self.window.open(out) {
             let kept = message.share.is_some().then(|| Box::new(message.keep(now, qos, retain, ids)));
             let head = message.head(qos, retain, Some(self.window.begin(qos, Source::Direct(kept))), ids);
-            return self.write(out, message, head, tight);
+            return self.write(out, message, &head, tight);
         }
         self.enqueue(now, message, qos, retain, ids)
     }
@@ -138,11 +138,12 @@ impl Session {
         &mut self,
         out: &mut OutBuffer,
         message: &mut Message<'_>,
-        head: PublishHead<'_>,
+        head: &PublishHead<'_>,
         tight: bool,
     ) -> Delivery {
-        let head = if tight { head } else { self.aliases_out.shorten(head) };
-        if message.write(out, self.version, &head, self.gets_stamps) {
+        // Copying the head would stall the CPU on the stores that have just built it, which is costly in a fan-out.
+        let aliased = if tight { None } else { self.aliases_out.shorten(head) };
+        if message.write(out, self.version, aliased.as_ref().unwrap_or(head), self.gets_stamps) {
             Delivery::Written
         } else {
             Delivery::Dropped(Dropped::TooLarge)
@@ -209,7 +210,7 @@ impl Session {
     ) -> Result<(), Ending> {
         let mut message = Message::of_kept(kept, left);
         let head = PublishHead { dup, ..message.head(kept.qos, kept.retain, id, &kept.ids) };
-        match self.write(out, &mut message, head, self.window.max_packet != usize::MAX) {
+        match self.write(out, &mut message, &head, self.window.max_packet != usize::MAX) {
             Delivery::Dropped(_) => {
                 Err(Ending::with(ReasonCode::UNSPECIFIED_ERROR, "a queued message could not be encoded"))
             }

@@ -44,7 +44,7 @@ impl Session {
                 continue;
             }
             if header_is_for != Some(payload.len()) {
-                let head = if tight { plain } else { self.aliases_out.shorten(plain) };
+                let head = if tight { plain } else { self.aliases_out.shorten(&plain).unwrap_or(plain) };
                 let sets_alias = head.topic_alias.is_some() && !head.topic.is_empty();
                 header.clear();
                 let size = encode_publish_header(&mut header, self.version, &head, Forwardable::EMPTY, payload.len());
