@@ -317,6 +317,18 @@ test("the cluster's page plots the queued message, follows a drain, and leaves a
   await sees(card(page, "Health"), "3 of 3");
 });
 
+test("the cluster's page names the bottleneck and the broker that loads it", async () => {
+  const page = await open();
+  const warning = "demo/hello sends more publishes than the cluster can serve; the bottleneck is the disk of node-2";
+  await page.route("**/cluster/status", async (route) => {
+    const json = await (await route.fetch()).json();
+    json.result.warnings = [warning];
+    await route.fulfill({ json });
+  });
+  await sees(card(page, "Health"), warning);
+  await page.unrouteAll({ behavior: "wait" });
+});
+
 test("the cluster's page draws the broken links and the moving replicas of a status", async () => {
   const page = await open();
   await page.route("**/cluster/status", async (route) => {

@@ -51,8 +51,8 @@ pub struct Feed {
     credit: Credit,
     /// The messages before this position were queued before the connection began.
     backlog_end: u64,
-    /// Whether it reads those while its reports are late. Later messages are exempt, because a subscriber must keep up with
-    /// its publishers.
+    /// Whether late commits limit the credit. They do so only before `backlog_end`, so that a subscriber that has caught
+    /// up stays in step with its publishers.
     is_throttled: bool,
     /// How many of its messages are [`Unacknowledged`].
     in_flight: usize,
