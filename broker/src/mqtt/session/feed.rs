@@ -51,8 +51,8 @@ pub struct Feed {
     credit: Credit,
     /// The messages before this position were queued before the connection began.
     backlog_end: u64,
-    /// Whether late commits limit the credit. They do so only before `backlog_end`, so that a subscriber that has caught
-    /// up stays in step with its publishers.
+    /// Whether the feed gets less credit because commits are late. Throttling ends when the feed reaches `backlog_end`.
+    /// Otherwise a subscriber of new messages would fall behind its publishers.
     is_throttled: bool,
     /// How many of its messages are [`Unacknowledged`].
     in_flight: usize,
