@@ -11,6 +11,7 @@ use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::thread;
 use std::time::Duration;
 
+use rookery::dev::{Layout, PortClaims};
 use rookery_broker::mqtt::codec::Connack;
 use rookery_edge::client::{Client, ClientError, Options, Scheme, ServerUrl, Trust};
 use rustix::process::Signal;
@@ -158,6 +159,8 @@ pub struct Cluster {
     dev: Child,
     /// The nodes that this harness has restarted.
     own: BTreeMap<u64, Child>,
+    /// The claims of `rookery dev` end with its process. These keep other tests from taking the ports of a stopped cluster.
+    claims: PortClaims,
 }
 
 impl Cluster {
@@ -175,7 +178,7 @@ impl Cluster {
         let whole = |path: &Path| path.canonicalize().map_err(io_error(path.display().to_string()));
         let (program, folder) = (whole(program)?, whole(folder)?);
         let (dev, info) = start_dev(&program, &folder, nodes, more).await?;
-        let cluster = Self { program, folder, info, dev, own: BTreeMap::new() };
+        let cluster = Self { program, folder, info, dev, own: BTreeMap::new(), claims: PortClaims::default() };
         cluster.settled()?;
         Ok(cluster)
     }
@@ -303,15 +306,30 @@ impl Cluster {
             signal(i32::try_from(child.id()).unwrap_or(0), Signal::TERM);
             let _ = child.wait();
         }
+        let ports = self.ports();
         signal(i32::try_from(self.dev.id()).unwrap_or(0), Signal::INT);
-        let mut status = None;
-        let dev = &mut self.dev;
-        until("rookery dev has stopped", async || {
-            status = dev.try_wait().ok().flatten();
-            status.is_some()
-        })
-        .await?;
-        status.ok_or_else(|| HarnessError::Dev("has no status".to_owned()))
+        let ended = async {
+            loop {
+                match self.dev.try_wait().transpose() {
+                    Some(status) => return status.map_err(io_error("rookery dev")),
+                    // The growing pauses of `until` would leave the ports unclaimed for too long.
+                    None => tokio::time::sleep(Duration::from_millis(1)).await,
+                }
+            }
+        };
+        let late = |_| HarnessError::Late("rookery dev has stopped".to_owned());
+        let status = tokio::time::timeout(DEADLINE, ended).await.map_err(late)??;
+        for port in ports {
+            self.claims.claim(port);
+        }
+        Ok(status)
+    }
+
+    /// The ports of all nodes whose settings are valid.
+    fn ports(&self) -> Vec<u16> {
+        let layout = Layout::open(&self.folder).expect("the folder exists");
+        let configs = (1..=layout.nodes()).filter_map(|id| layout.config(id).ok());
+        configs.flat_map(|config| config.addresses()).map(|(_, at)| at.port()).collect()
     }
 
     /// Starts `rookery dev` again in the same folder, after [`Cluster::stop`].
