@@ -308,21 +308,18 @@ impl Cluster {
         }
         let ports = self.ports();
         signal(i32::try_from(self.dev.id()).unwrap_or(0), Signal::INT);
-        let ended = async {
-            loop {
-                match self.dev.try_wait().transpose() {
-                    Some(status) => return status.map_err(io_error("rookery dev")),
-                    // The growing pauses of `until` would leave the ports unclaimed for too long.
-                    None => tokio::time::sleep(Duration::from_millis(1)).await,
-                }
-            }
-        };
-        let late = |_| HarnessError::Late("rookery dev has stopped".to_owned());
-        let status = tokio::time::timeout(DEADLINE, ended).await.map_err(late)??;
+        let mut status = None;
+        let dev = &mut self.dev;
+        // The ports are unclaimed until this notices the end.
+        until_with_pause("rookery dev has stopped", Duration::from_millis(1), async || {
+            status = dev.try_wait().ok().flatten();
+            status.is_some()
+        })
+        .await?;
         for port in ports {
             self.claims.claim(port);
         }
-        Ok(status)
+        status.ok_or_else(|| HarnessError::Dev("has no status".to_owned()))
     }
 
     /// The ports of all nodes whose settings are valid.
@@ -383,12 +380,21 @@ impl Drop for Cluster {
 ///
 /// # Errors
 /// It is not true within [`DEADLINE`].
-pub async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) -> Result<(), HarnessError> {
+pub async fn until(what: &str, condition: impl AsyncFnMut() -> bool) -> Result<(), HarnessError> {
+    until_with_pause(what, LONGEST_PAUSE, condition).await
+}
+
+/// As [`until`], with at most `longest` between two checks.
+async fn until_with_pause(
+    what: &str,
+    longest: Duration,
+    mut condition: impl AsyncFnMut() -> bool,
+) -> Result<(), HarnessError> {
     let holds = async {
-        let mut pause = LOOK_EVERY;
+        let mut pause = LOOK_EVERY.min(longest);
         while !condition().await {
             tokio::time::sleep(pause).await;
-            pause = (pause * 3 / 2).min(LONGEST_PAUSE);
+            pause = (pause * 3 / 2).min(longest);
         }
     };
     tokio::time::timeout(DEADLINE, holds).await.map_err(|_| HarnessError::Late(what.to_owned()))
