@@ -1,4 +1,5 @@
-//! Long computations and waits for files on the control plane, whose runtime may have a single thread.
+//! Long computations and waits for files on the control plane, whose runtime may have a single thread. They run
+//! at the low [`priority`], so that they do not starve clients.
 
 use std::io;
 use std::time::Duration;
@@ -6,10 +7,13 @@ use std::time::Duration;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::JoinHandle;
 
+use crate::priority::{self, run_low};
+use crate::threads::CONTROL;
+
 /// Runs a long computation while another thread takes over the other tasks.
-pub fn run_blocking<T>(work: impl FnOnce() -> T) -> T {
+pub fn run_blocking<T: Send>(work: impl FnOnce() -> T + Send) -> T {
     match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
-        Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
+        Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(|| run_low(work)),
         // Outside the multi-threaded runtime, as in a test.
         _ => work(),
     }
@@ -19,9 +23,11 @@ pub fn run_blocking<T>(work: impl FnOnce() -> T) -> T {
 /// simulator has no second thread.
 pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
     let runtime = Handle::current();
+    // A new thread inherits the caller's priority, and may later take over the runtime's tasks.
+    debug_assert!(!priority::is_low() || runtime.name() != Some(CONTROL), "the control plane would lose its priority");
     match runtime.runtime_flavor() {
         RuntimeFlavor::CurrentThread => runtime.spawn(async move { work() }),
-        _ => runtime.spawn_blocking(work),
+        _ => runtime.spawn_blocking(|| run_low(work)),
     }
 }
 

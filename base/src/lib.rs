@@ -16,6 +16,7 @@ pub mod mutants;
 pub mod names;
 pub mod panics;
 pub mod plain;
+pub mod priority;
 pub mod quota;
 pub mod rate;
 pub mod rng;

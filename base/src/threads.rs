@@ -1,11 +1,16 @@
-//! Thread pools for work that the control plane must never wait for (R18).
+//! Threads for work that the control plane must never wait for (R18). They have a lower [`priority`].
 
-use std::io;
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
+use std::{io, thread};
 
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Handle, Runtime};
+
+use crate::priority;
+
+/// The name of the control plane's runtime and threads.
+pub(crate) const CONTROL: &str = "control";
 
 /// A runtime whose threads start when it is first used. Dropping it ends the tasks, and is allowed inside another
 /// runtime.
@@ -71,11 +76,29 @@ impl Drop for Threads {
     }
 }
 
-/// Starts a runtime of `count` threads with this `name`.
+/// Starts one thread with this `name`.
 ///
 /// # Errors
 /// The system's error.
-pub fn runtime(name: &str, count: usize) -> io::Result<Runtime> {
+pub fn spawn<T: Send + 'static>(
+    name: &str,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<thread::JoinHandle<T>> {
+    thread::Builder::new().name(name.into()).spawn(|| {
+        priority::lower();
+        work()
+    })
+}
+
+/// Starts the control plane's own runtime, whose `count` threads keep the priority of the process.
+///
+/// # Errors
+/// The system's error.
+pub fn control_plane(count: usize) -> io::Result<Runtime> {
+    builder(CONTROL, count).name(CONTROL).build()
+}
+
+fn builder(name: &str, count: usize) -> Builder {
     let mut builder = Builder::new_multi_thread();
     // By default, a task that is woken runs next, so a connection writes each message by itself. At the end of the queue, it
     // writes those of all ready tasks together. With several threads, that queue would also wake a second thread.
@@ -83,12 +106,13 @@ pub fn runtime(name: &str, count: usize) -> io::Result<Runtime> {
     if count == 1 {
         builder.disable_lifo_slot();
     }
-    builder.worker_threads(count).thread_name(name).enable_all().build()
+    builder.worker_threads(count).thread_name(name).enable_all();
+    builder
 }
 
 impl Pool {
     fn start(&self) -> io::Result<Handle> {
-        let runtime = runtime(self.name, self.count)?;
+        let runtime = builder(self.name, self.count).on_thread_start(priority::lower).build()?;
         Ok(self.runtime.lock().insert(runtime).handle().clone())
     }
 }

@@ -23,6 +23,7 @@ use parking_lot::Mutex;
 use rookery_base::blocking::spawn_blocking;
 use rookery_base::clock::{Moment, SharedClock};
 use rookery_base::ids::{Incarnation, NodeId, WorkerId};
+use rookery_base::threads;
 use rookery_shard::worker_api::{Holder, SendError, Sharding};
 use tokio::runtime::LocalOptions;
 use tokio::sync::oneshot;
@@ -104,7 +105,7 @@ impl Worker {
         let published = stats.clone();
         // The runtime cannot move between threads, so the worker's thread creates it.
         let (tell, made) = mpsc::sync_channel(1);
-        let thread = std::thread::Builder::new().name(format!("{WORKER_THREADS}{}", config.id)).spawn(move || {
+        let thread = threads::spawn(&format!("{WORKER_THREADS}{}", config.id), move || {
             let made = config.clock.now();
             match tokio::runtime::Builder::new_current_thread().enable_all().build_local(LocalOptions::default()) {
                 Ok(runtime) => {

@@ -213,8 +213,8 @@ impl RaftStateMachine<Types> for Machine {
 
     async fn get_snapshot_builder(&mut self) -> Builder {
         let state = self.state.get_mut();
-        let bytes =
-            guard(|| Ok(run_blocking(|| state.snapshot()))).map_err(|e| self.signals.stop(self.group, e.to_string()));
+        let bytes = guard(|| Ok(run_blocking(move || state.snapshot())))
+            .map_err(|e| self.signals.stop(self.group, e.to_string()));
         if let Ok(bytes) = &bytes {
             self.note_size(bytes);
         }

@@ -106,7 +106,7 @@ impl Inner {
             peers: config.peers,
             gateways: RwLock::default(),
             tunnels: Tunnels::default(),
-            filters: FilterTable::new(config.seed, config.control.clone()),
+            filters: FilterTable::new(config.seed, config.data.clone()),
             data: config.data,
             control: config.control,
             live: Mutex::default(),

@@ -89,7 +89,7 @@ impl Log {
     /// Starts its writer and its delivery.
     pub(super) fn start(self: Arc<Self>) -> io::Result<Arc<Self>> {
         let written = self.clone();
-        std::thread::Builder::new().name("ingest-log".into()).spawn(move || writer::run(&written))?;
+        rookery_base::threads::spawn("ingest-log", move || writer::run(&written))?;
         let log = self.clone();
         self.shared.parts.runtime.spawn(async move {
             tokio::select! {

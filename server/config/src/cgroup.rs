@@ -1,39 +1,88 @@
-//! Finds the memory limit of this process's cgroup, of version 1 or 2.
+//! Reads this process's cgroup, of version 1 or 2.
 
-use std::path::Path;
+use std::os::unix::process::parent_id;
+use std::path::{Path, PathBuf};
+use std::{fs, process};
 
 /// Where the hierarchies are mounted.
 const ROOT: &str = "/sys/fs/cgroup";
 /// Version 1 shows "no limit" as a number above this.
 const UNLIMITED: u64 = 1 << 60;
+/// The first process of a container, which may only start the node and wait for it.
+const INIT: u32 = 1;
 
-/// The lowest limit of the cgroup and of those above it, bytes. In a container the root of the hierarchy may be the
-/// cgroup itself, so files that do not exist are skipped.
+/// The lowest limit of the cgroup and of those above it, bytes.
 pub(super) fn memory_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let own = read(Path::new("/proc/self/cgroup"))?;
-    let limits = own.lines().filter_map(|line| {
-        let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
-        let (hierarchy, file) = match controllers {
-            "" => ("", "memory.max"),
-            _ if controllers.split(',').any(|name| name == "memory") => ("memory", "memory.limit_in_bytes"),
-            _ => return None,
-        };
-        let groups = Path::new(path.trim_start_matches('/')).ancestors();
-        let texts = groups.filter_map(|group| read(&Path::new(ROOT).join(hierarchy).join(group).join(file)));
-        texts.filter_map(|text| text.trim().parse().ok()).min()
+    let texts = files(&own, "memory", ["memory.limit_in_bytes", "memory.max"]).filter_map(|file| read(&file));
+    texts.filter_map(|text| text.trim().parse().ok()).min().filter(|limit| *limit < UNLIMITED)
+}
+
+/// Whether this process is alone in a cgroup with a CPU weight, as in a container. The priorities of its threads then
+/// do not change how much CPU time it gets.
+pub fn has_own_cpu_share() -> bool {
+    is_alone(process::id(), parent_id(), |path| fs::read_to_string(path).ok())
+}
+
+fn is_alone(pid: u32, parent: u32, read: impl Fn(&Path) -> Option<String>) -> bool {
+    let own = read(Path::new("/proc/self/cgroup")).unwrap_or_default();
+    let weight = files(&own, "cpu", ["cpu.shares", "cpu.weight"]).find(|file| read(file).is_some());
+    let Some(listed) = weight.and_then(|file| read(&file.with_file_name("cgroup.procs"))) else { return false };
+    let members = listed.lines().filter_map(|line| line.parse::<u32>().ok());
+    // Beside a container's first process there are only brief ones, such as a health check.
+    pid == INIT || members.filter(|member| *member != INIT || parent != INIT).eq([pid])
+}
+
+/// The paths of a controller's file in the cgroup and in those above it, the nearest first. `own` is the text of
+/// `/proc/self/cgroup`. In a container the root of the hierarchy may be the cgroup itself, so some do not exist.
+fn files(own: &str, controller: &str, [in_v1, in_v2]: [&str; 2]) -> impl Iterator<Item = PathBuf> {
+    let groups = own.lines().filter_map(move |line| match line.split_once(':')?.1.split_once(':')? {
+        ("", path) => Some(("", path, in_v2)),
+        (controllers, path) => {
+            controllers.split(',').any(|name| name == controller).then_some((controller, path, in_v1))
+        }
     });
-    limits.min().filter(|limit| *limit < UNLIMITED)
+    groups.flat_map(|(hierarchy, path, file)| {
+        let groups = Path::new(path.trim_start_matches('/')).ancestors();
+        groups.map(move |group| Path::new(ROOT).join(hierarchy).join(group).join(file))
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn limit(own: &str, files: &[(&str, &str)]) -> Option<u64> {
-        memory_limit(|path| match path.strip_prefix(ROOT) {
+    fn machine(own: &str, files: &[(&str, &str)]) -> impl Fn(&Path) -> Option<String> {
+        move |path| match path.strip_prefix(ROOT) {
             Ok(path) => files.iter().find(|(name, _)| Path::new(name) == path).map(|(_, text)| format!("{text}\n")),
             Err(_) => Some(own.to_owned()),
-        })
+        }
+    }
+
+    fn limit(own: &str, files: &[(&str, &str)]) -> Option<u64> {
+        memory_limit(machine(own, files))
+    }
+
+    #[test]
+    fn a_container_has_its_own_cpu_share() {
+        let version_2 = |members| [("cpu.weight", "100"), ("cgroup.procs", members)];
+        assert!(is_alone(1, 0, machine("0::/\n", &version_2("1\n8"))));
+        assert!(is_alone(7, 1, machine("0::/\n", &version_2("1\n7"))), "its init only waits");
+        assert!(!is_alone(7, 5, machine("0::/\n", &version_2("1\n7"))));
+        assert!(!is_alone(7, 1, machine("0::/\n", &version_2("1\n7\n8"))));
+        let version_1 = [("cpu/cpu.shares", "1024"), ("cpu/cgroup.procs", "1")];
+        assert!(is_alone(1, 0, machine("5:cpu,cpuacct:/docker/1\n4:cpuset:/x\n0::/\n", &version_1)));
+    }
+
+    #[test]
+    fn a_service_has_its_own_cpu_share_only_with_a_weight() {
+        let own = "0::/system/rookery\n";
+        let mut files =
+            vec![("system/cpu.weight", "100"), ("system/cgroup.procs", ""), ("system/rookery/cgroup.procs", "7")];
+        assert!(!is_alone(7, 1, machine(own, &files)));
+        files.push(("system/rookery/cpu.weight", "100"));
+        assert!(is_alone(7, 1, machine(own, &files)));
+        assert!(!is_alone(7, 1, |_| None));
     }
 
     #[test]

@@ -35,6 +35,7 @@ use std::path::Path;
 
 pub use api::{ApiConfig, ApiTls};
 pub use backup::{BackupConfig, Location};
+pub use cgroup::has_own_cpu_share;
 pub use cluster::{ClusterConfig, outward, routed};
 pub use defaults::{FIELDS, SECTIONS};
 pub use error::ConfigError;

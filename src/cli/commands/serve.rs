@@ -7,8 +7,9 @@ use std::sync::Arc;
 use clap::Args;
 use rookery_base::clock::{SharedClock, SystemClock, wait_for_slot};
 use rookery_base::mutants::Mutant;
+use rookery_base::priority::favor_control_plane;
 use rookery_base::rng::{SharedRng, SystemRng};
-use rookery_config::{Config, Flags};
+use rookery_config::{Config, Flags, has_own_cpu_share};
 use rookery_net::TokioNet;
 use rookery_node::lifecycle::recover::{Recovered, Survey};
 use rookery_node::lifecycle::restore::{Choices, Contents};
@@ -83,6 +84,10 @@ pub(super) fn serve_with(command: &ServeCommand, failed: &dyn Fn(NodeError) -> F
         Some(folder) => crate::dev::distant_net(folder, &config.node.region).map_err(Failure::refused)?,
         None => Arc::new(TokioNet),
     };
+    // The nodes of `rookery dev` share a cgroup, in which the first one may still be alone.
+    if let Some(nice) = favor_control_plane(!command.with_parent && has_own_cpu_share()) {
+        tracing::info!(nice, "threads that serve clients have a lower priority than leases and elections");
+    }
     let watchdog = Watchdog::start(&config.node.data_dir).unwrap_or_else(|error| {
         tracing::warn!(%error, "cannot start the watchdog; after a crash, the other nodes will wait for this node's lease");
         None
@@ -179,7 +184,7 @@ pub(crate) fn control_plane() -> Result<tokio::runtime::Runtime, Failure> {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let threads = (cores / 2).clamp(1, CONTROL_THREADS);
     wait_for_slot(&SystemClock);
-    rookery_base::threads::runtime("control", threads).map_err(Failure::refused)
+    rookery_base::threads::control_plane(threads).map_err(Failure::refused)
 }
 
 /// Ignores SIGHUP, which only asks for changed certificates to be loaded. By default it would end the process, and

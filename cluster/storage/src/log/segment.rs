@@ -208,7 +208,7 @@ impl SegmentLog {
                 }
             }
         };
-        *self.thread.lock() = Some(std::thread::Builder::new().name("segment-log".into()).spawn(run)?);
+        *self.thread.lock() = Some(rookery_base::threads::spawn("segment-log", run)?);
         Ok(())
     }
 

@@ -42,7 +42,7 @@ impl Caller {
     }
 
     /// Runs a long scan of [`Caller::state`]. That is a snapshot, so the scan holds no lock, and other tasks continue.
-    pub(crate) async fn scan<T>(&self, work: impl FnOnce() -> T) -> T {
+    pub(crate) async fn scan<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
         let _permit = self.search_permit().await;
         run_blocking(work)
     }

@@ -2,6 +2,7 @@
 
 use std::future::poll_fn;
 use std::pin::pin;
+use std::task::Context;
 use std::time::Duration;
 
 use futures_util::future::join;
@@ -58,8 +59,11 @@ impl Session {
         }
         // This future hashes the password for SCRAM, up to 100,000 times if the server asks for it.
         let mut login = pin!(config.connect_raw(socket, NoTls));
-        let (client, connection) =
-            poll_fn(|cx| run_blocking(|| login.as_mut().poll(cx))).await.map_err(Failure::from)?;
+        let polled_blocking = poll_fn(|cx| {
+            let waker = cx.waker();
+            run_blocking(|| login.as_mut().poll(&mut Context::from_waker(waker)))
+        });
+        let (client, connection) = polled_blocking.await.map_err(Failure::from)?;
         Ok(Self { client, driver: Driver(connection) })
     }
 

@@ -245,7 +245,7 @@ impl Store {
                 }
             }
         };
-        *self.thread.lock() = Some(std::thread::Builder::new().name("retained".into()).spawn(run)?);
+        *self.thread.lock() = Some(rookery_base::threads::spawn("retained", run)?);
         Ok(())
     }
 

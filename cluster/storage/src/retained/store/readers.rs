@@ -91,7 +91,7 @@ impl Shared {
         }
         if !self.readers.wake.notify_one() && waiting.unstarted > 0 {
             let shared = Arc::clone(self);
-            match std::thread::Builder::new().name("retained-read".into()).spawn(move || shared.serve_reads()) {
+            match rookery_base::threads::spawn("retained-read", move || shared.serve_reads()) {
                 Ok(_) => waiting.unstarted -= 1,
                 Err(error) => {
                     tracing::error!(%error, "cannot start a thread to read retained messages; subscribers wait")
