@@ -28,6 +28,7 @@ pub(super) mod login;
 pub(crate) mod logins;
 pub(crate) mod messages;
 pub(crate) mod namespaces;
+mod open_files;
 pub(crate) mod push;
 pub(crate) mod queues;
 pub(crate) mod serve;

@@ -24,10 +24,6 @@ use crate::cli::Failure;
 /// machine time even when nothing happens. So a small machine has only one.
 const CONTROL_THREADS: usize = 2;
 
-/// Most files that a node needs besides its client connections: for logs, other nodes, administrators, monitoring, and
-/// tenants' hooks.
-const FILES_BESIDE: u64 = 2048;
-
 #[derive(Debug, Default, Args)]
 pub(crate) struct ServeCommand {
     /// The node's configuration file (TOML).
@@ -65,17 +61,7 @@ pub(super) fn serve_with(command: &ServeCommand, failed: &dyn Fn(NodeError) -> F
     if let Some(mutant) = Mutant::chosen() {
         tracing::error!(?mutant, "this node breaks a promise on purpose, because CHAOS_MUTANT is set");
     }
-    let files = most_files();
-    let (wanted, most) = (config.limits.connections, connections_within(files));
-    if wanted > most {
-        tracing::info!(
-            files,
-            wanted,
-            most,
-            "limits.connections is reduced, because this process may open too few files: raise `ulimit -n`"
-        );
-        config.limits.connections = most;
-    }
+    config.limits.connections = super::open_files::make_room(config.limits.connections);
     if command.with_parent {
         rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::TERM))
             .map_err(Failure::refused)?;
@@ -101,22 +87,6 @@ pub(super) fn serve_with(command: &ServeCommand, failed: &dyn Fn(NodeError) -> F
     // The remaining tasks have been told to stop. Blocking work on files is not awaited.
     runtime.shutdown_background();
     served
-}
-
-/// Raises the limit of open files as far as possible, and returns it.
-fn most_files() -> u64 {
-    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-    let found = getrlimit(Resource::Nofile);
-    let raised = setrlimit(Resource::Nofile, Rlimit { current: found.maximum, maximum: found.maximum });
-    let now = if raised.is_ok() { found.maximum } else { found.current };
-    now.unwrap_or(u64::MAX)
-}
-
-/// How many client connections leave enough `files` for logs, other nodes and administrators. A node that cannot open a
-/// file for its log stops.
-fn connections_within(files: u64) -> usize {
-    let reserve = (files / 4).min(FILES_BESIDE);
-    usize::try_from(files - reserve).unwrap_or(usize::MAX).max(1)
 }
 
 /// Creates a cluster. Returns the cluster's secrets, which are shown only once, and this node's address for other
@@ -217,16 +187,5 @@ pub(crate) fn failure(error: NodeError) -> Failure {
         NodeError::Join(_) => Failure::unreachable(error),
         NodeError::Removed { .. } | NodeError::Superseded { .. } => Failure::gone(error),
         other => Failure::refused(other),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::connections_within;
-
-    #[test]
-    fn clients_do_not_get_every_file() {
-        assert_eq!([256, 1024, 1 << 20].map(connections_within), [192, 768, (1 << 20) - 2048]);
-        assert_eq!(connections_within(0), 1);
     }
 }

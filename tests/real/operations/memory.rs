@@ -1,8 +1,9 @@
-//! The resident memory of a node.
+//! The memory of a node.
 
 use std::fs;
 
 use rookery_broker::mqtt::codec::QoS;
+use rustix::process::{Resource, getrlimit};
 
 use crate::dev::until;
 use crate::harness::{connect, credentials, start};
@@ -12,8 +13,12 @@ const MESSAGE_KIB: usize = 512;
 
 /// The private resident memory of a process, in KiB.
 fn resident_kib(pid: i32) -> usize {
+    status_field(pid, "RssAnon:")
+}
+
+fn status_field(pid: i32, name: &str) -> usize {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).expect("the node runs");
-    let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).expect("Linux reports it");
+    let line = status.lines().find_map(|line| line.strip_prefix(name)).expect("Linux reports it");
     line.trim_end_matches("kB").trim().parse().expect("is a number")
 }
 
@@ -40,4 +45,14 @@ async fn an_idle_node_returns_the_memory_of_a_burst() {
     assert!(peak > half_of_the_burst, "the node holds only {peak} KiB");
     drop(subscriber);
     until("the memory is returned", async || resident_kib(pid) < half_of_the_burst).await.expect("it is");
+}
+
+#[tokio::test]
+#[ignore = "cluster: starts real nodes"]
+async fn the_kernel_has_room_for_a_fleets_sockets_before_it_connects() {
+    let cluster = start(1).await;
+    // Even the smallest node allows so many connections by default.
+    let fleet = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX).min(10_000);
+    let table = status_field(cluster.info().node(1).pid, "FDSize:");
+    assert!(table as u64 >= fleet, "its table has {table} descriptors");
 }
