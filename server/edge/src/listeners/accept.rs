@@ -107,6 +107,11 @@ impl Listener {
         }
     }
 
+    /// Whether it reads from new connections itself. Otherwise they go to their workers at once.
+    pub fn greets(&self) -> bool {
+        self.transport != Transport::Tcp || self.proxies.is_some()
+    }
+
     /// Assigns new connections to workers. Returns those that need a handshake first.
     pub fn assign(&self, all: Vec<(TcpStream, SocketAddr)>) -> Vec<Accepted> {
         self.stats.lock().accepted += all.len() as u64;
@@ -115,7 +120,7 @@ impl Listener {
         for (socket, from) in all {
             let from = SocketAddr::new(from.ip().to_canonical(), from.port());
             match self.admit(socket, from) {
-                Ok(accepted) if self.transport != Transport::Tcp || self.proxies.is_some() => pending.push(accepted),
+                Ok(accepted) if self.greets() => pending.push(accepted),
                 Ok(Accepted { socket, worker, .. }) => {
                     let adopt = self.adopt(Arrived::tcp(socket), &self.caller(from), Duration::ZERO);
                     mail.entry(worker).or_default().extend(adopt);

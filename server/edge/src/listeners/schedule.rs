@@ -25,6 +25,8 @@ use super::waiting::{TICK, Turn, Waiting};
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// What a listener does before it lets other tasks run.
 const ROUND: Round = Round { accepts: 64, handshakes: 4 };
+/// The same for plain TCP. Token checks run between two rounds, and the listen queue must not overflow meanwhile.
+const PLAIN_ROUND: Round = Round { accepts: 1024, ..ROUND };
 /// How soon the listener looks again if all waiting handshakes have to wait longer.
 const RECHECK: Duration = Duration::from_millis(50);
 
@@ -56,7 +58,8 @@ impl Listener {
         let mut reroutings = FuturesUnordered::new();
         // The rest is for reading the ClientHellos of other brokers.
         let most_handshakes = self.bounds.handshakes - self.bounds.handshakes / 8;
-        let (mut round, mut is_paused, mut is_held) = (ROUND, false, false);
+        let whole_round = if self.greets() { ROUND } else { PLAIN_ROUND };
+        let (mut round, mut is_paused, mut is_held) = (whole_round, false, false);
         let (pause, recheck, tick) = (sleep(ACCEPT_PAUSE), sleep(RECHECK), sleep(TICK));
         tokio::pin!(pause, recheck, tick);
         loop {
@@ -119,7 +122,7 @@ impl Listener {
                 }
                 () = ready(()), if round.accepts == 0 || round.handshakes == 0 => {
                     yield_now().await;
-                    round = ROUND;
+                    round = whole_round;
                 }
             }
         }

@@ -73,6 +73,19 @@ async fn a_slow_handshake_ends_at_the_deadline() {
 }
 
 #[tokio::test]
+async fn a_burst_of_plain_connections_is_accepted_before_other_tasks_run() {
+    let world = World::new(1);
+    // These calls block, so the listener does not run between them.
+    let connect = |_| std::net::TcpStream::connect(world.address(Transport::Tcp)).unwrap();
+    let _burst: Vec<_> = (0..100).map(connect).collect();
+    let accepted = || world.listeners.stats()[&Transport::Tcp].accepted;
+    while accepted() == 0 {
+        tokio::task::yield_now().await;
+    }
+    assert_eq!(accepted(), 100);
+}
+
+#[tokio::test]
 async fn connections_beyond_the_cap_are_closed_until_one_ends() {
     let world = World::with(2, Settings::default(), Bounds::new(2));
     let first = world.connect(Transport::Tcp, "a").await;
