@@ -14,7 +14,8 @@ use std::time::Duration;
 use rookery::dev::{Layout, PortClaims};
 use rookery_broker::mqtt::codec::Connack;
 use rookery_edge::client::{Client, ClientError, Options, Scheme, ServerUrl, Trust};
-use rustix::process::Signal;
+use rustix::io::retry_on_intr;
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, waitid};
 use serde::Deserialize;
 
 pub use self::signals::signal;
@@ -159,8 +160,8 @@ pub struct Cluster {
     dev: Child,
     /// The nodes that this harness has restarted.
     own: BTreeMap<u64, Child>,
-    /// The claims of `rookery dev` end with its process. These keep other tests from taking the ports of a stopped cluster.
-    claims: PortClaims,
+    /// See [`claim_ports_after`].
+    _claims: thread::JoinHandle<PortClaims>,
 }
 
 impl Cluster {
@@ -178,7 +179,8 @@ impl Cluster {
         let whole = |path: &Path| path.canonicalize().map_err(io_error(path.display().to_string()));
         let (program, folder) = (whole(program)?, whole(folder)?);
         let (dev, info) = start_dev(&program, &folder, nodes, more).await?;
-        let cluster = Self { program, folder, info, dev, own: BTreeMap::new(), claims: PortClaims::default() };
+        let _claims = claim_ports_after(&dev, &folder);
+        let cluster = Self { program, folder, info, dev, own: BTreeMap::new(), _claims };
         cluster.settled()?;
         Ok(cluster)
     }
@@ -306,27 +308,15 @@ impl Cluster {
             signal(i32::try_from(child.id()).unwrap_or(0), Signal::TERM);
             let _ = child.wait();
         }
-        let ports = self.ports();
         signal(i32::try_from(self.dev.id()).unwrap_or(0), Signal::INT);
         let mut status = None;
         let dev = &mut self.dev;
-        // The ports are unclaimed until this notices the end.
-        until_with_pause("rookery dev has stopped", Duration::from_millis(1), async || {
+        until("rookery dev has stopped", async || {
             status = dev.try_wait().ok().flatten();
             status.is_some()
         })
         .await?;
-        for port in ports {
-            self.claims.claim(port);
-        }
         status.ok_or_else(|| HarnessError::Dev("has no status".to_owned()))
-    }
-
-    /// The ports of all nodes whose settings are valid.
-    fn ports(&self) -> Vec<u16> {
-        let layout = Layout::open(&self.folder).expect("the folder exists");
-        let configs = (1..=layout.nodes()).filter_map(|id| layout.config(id).ok());
-        configs.flat_map(|config| config.addresses()).map(|(_, at)| at.port()).collect()
     }
 
     /// Starts `rookery dev` again in the same folder, after [`Cluster::stop`].
@@ -376,25 +366,34 @@ impl Drop for Cluster {
     }
 }
 
+/// The claims of `rookery dev` end with its process, which also ends with its last node. The thread then claims the ports, so
+/// that no other test takes them before the nodes return. They stay claimed until its handle is dropped.
+fn claim_ports_after(dev: &Child, folder: &Path) -> thread::JoinHandle<PortClaims> {
+    let layout = Layout::open(folder).expect("the folder exists");
+    let configs = (1..=layout.nodes()).filter_map(|id| layout.config(id).ok());
+    let ports: Vec<u16> = configs.flat_map(|config| config.addresses()).map(|(_, at)| at.port()).collect();
+    let dev = Pid::from_child(dev);
+    thread::spawn(move || {
+        // This leaves the exit status to the cluster, and fails if that has taken it already.
+        let _ = retry_on_intr(|| waitid(WaitId::Pid(dev), WaitIdOptions::EXITED | WaitIdOptions::NOWAIT));
+        let mut claims = PortClaims::default();
+        for port in ports {
+            claims.claim(port);
+        }
+        claims
+    })
+}
+
 /// Waits until `condition` is true.
 ///
 /// # Errors
 /// It is not true within [`DEADLINE`].
-pub async fn until(what: &str, condition: impl AsyncFnMut() -> bool) -> Result<(), HarnessError> {
-    until_with_pause(what, LONGEST_PAUSE, condition).await
-}
-
-/// As [`until`], with at most `longest` between two checks.
-async fn until_with_pause(
-    what: &str,
-    longest: Duration,
-    mut condition: impl AsyncFnMut() -> bool,
-) -> Result<(), HarnessError> {
+pub async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) -> Result<(), HarnessError> {
     let holds = async {
-        let mut pause = LOOK_EVERY.min(longest);
+        let mut pause = LOOK_EVERY;
         while !condition().await {
             tokio::time::sleep(pause).await;
-            pause = (pause * 3 / 2).min(longest);
+            pause = (pause * 3 / 2).min(LONGEST_PAUSE);
         }
     };
     tokio::time::timeout(DEADLINE, holds).await.map_err(|_| HarnessError::Late(what.to_owned()))
