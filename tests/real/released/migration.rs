@@ -111,7 +111,11 @@ async fn a_file_that_is_left_after_the_migration_is_imported() {
     fs::rename(&aside, &file).expect("moves");
     cluster.start_again().await.expect("starts");
     until("the file is deleted", async || !file.exists()).await.unwrap_or_else(|error| panic!("{error}"));
-    has_the_content_of_0_1_0(&cluster, &read_json("0.1.0/expect.json")).await;
+    let mut expected = read_json("0.1.0/expect.json");
+    // The import may take the session from the running push subscription, which notes that and connects again.
+    let push = &mut expected["commands"]["push list --broker prod --namespace acme"][0];
+    push.as_object_mut().expect("a subscription").retain(|field, _| !field.starts_with("last_error"));
+    has_the_content_of_0_1_0(&cluster, &expected).await;
     drop(cluster);
     nodes.remove();
 }
