@@ -366,8 +366,8 @@ impl Drop for Cluster {
     }
 }
 
-/// The claims of `rookery dev` end with its process, which also ends with its last node. The thread then claims the ports, so
-/// that no other test takes them before the nodes return. They stay claimed until its handle is dropped.
+/// Keeps other tests from taking the ports of a cluster that is down. `rookery dev` releases them when it exits, which it
+/// also does when its last node stops. A thread waits for that exit and claims the ports until its handle is dropped.
 fn claim_ports_after(dev: &Child, folder: &Path) -> thread::JoinHandle<PortClaims> {
     let layout = Layout::open(folder).expect("the folder exists");
     let configs = (1..=layout.nodes()).filter_map(|id| layout.config(id).ok());

@@ -112,10 +112,13 @@ async fn a_file_that_is_left_after_the_migration_is_imported() {
     cluster.start_again().await.expect("starts");
     until("the file is deleted", async || !file.exists()).await.unwrap_or_else(|error| panic!("{error}"));
     let mut expected = read_json("0.1.0/expect.json");
-    // The import may take the session from the running push subscription, which notes that and connects again.
-    let push = &mut expected["commands"]["push list --broker prod --namespace acme"][0];
+    // While the nodes start, the push subscription's session may be taken over. No other error is allowed.
+    let list = "push list --broker prod --namespace acme";
+    let push = &mut expected["commands"][list][0];
     push.as_object_mut().expect("a subscription").retain(|field, _| !field.starts_with("last_error"));
     has_the_content_of_0_1_0(&cluster, &expected).await;
+    let error = &crate::harness::json_of(&cluster, list).await[0]["last_error"];
+    assert!(error.is_null() || error == "it cannot subscribe: session taken over", "{error}");
     drop(cluster);
     nodes.remove();
 }
