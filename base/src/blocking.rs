@@ -1,5 +1,5 @@
-//! Long computations and waits for files on the control plane, whose runtime may have a single thread. They run
-//! at the low [`priority`], so that they do not starve clients.
+//! Long computations and waits for files on the control plane, whose runtime may have a single thread. This work gets
+//! the same [`priority`] as the threads that serve clients. Otherwise a long search could take most of their CPU time.
 
 use std::io;
 use std::time::Duration;

@@ -42,7 +42,7 @@ fn connections_within(files: u64) -> usize {
     usize::try_from(files - reserve).unwrap_or(usize::MAX).max(1)
 }
 
-/// Linux doubles a process's table of descriptors when it is full, and `accept` waits tens of milliseconds each time. In a
+/// Linux doubles a process's table of descriptors when it is full, and `accept` waits until that is done. In a
 /// reconnect storm, the listen queue can overflow meanwhile. The table never shrinks, so one high descriptor prevents that.
 fn grow_table(files: u64) {
     let highest = i32::try_from(files.saturating_sub(1)).unwrap_or(i32::MAX);
