@@ -16,6 +16,7 @@ mod retained;
 mod seats;
 mod serve;
 mod services;
+mod shrink;
 #[doc(hidden)]
 pub mod testing;
 pub mod tls;

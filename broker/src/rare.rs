@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Deref;
 
+use crate::shrink::Shrink;
+
 /// A collection that takes 8 bytes until something is added to it.
 #[derive(Debug, Default)]
 pub struct Rare<T>(Option<Box<T>>);
@@ -34,6 +36,16 @@ impl<T: Ord + 'static> Rare<BTreeSet<T>> {
     /// Removes `item`. Returns whether it was there.
     pub fn remove(&mut self, item: &T) -> bool {
         self.existing().is_some_and(|set| set.remove(item))
+    }
+}
+
+impl<T: Shrink> Shrink for Rare<T>
+where
+    for<'a> &'a T: IntoIterator,
+{
+    fn shrink(&mut self) {
+        self.0.take_if(|all| (&**all).into_iter().next().is_none());
+        self.0.iter_mut().for_each(|all| all.shrink());
     }
 }
 

@@ -20,6 +20,7 @@ use crate::mqtt::codec::{
 use crate::testing::{BROKER as B, Rig as World};
 
 mod admission;
+mod after_bursts;
 mod again;
 mod bodies;
 mod bursts;

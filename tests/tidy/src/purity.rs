@@ -28,6 +28,7 @@ const PURE: &[&str] = &[
     "broker/src/migrate",
     "broker/src/mqtt",
     "broker/src/rare",
+    "broker/src/shrink",
     "cluster/metadata/src",
     "server/node/src/node/load/flood",
     "server/node/src/node/usage/meter",

@@ -23,6 +23,7 @@ use crate::mqtt::codec::QoS;
 use crate::mqtt::session::stamp::Stamp;
 use crate::mqtt::session::{Owed, Session, Settings};
 use crate::rare::Rare;
+use crate::shrink::Shrink;
 
 /// How a message goes to other workers, nodes or shards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -379,6 +380,17 @@ impl Client {
     /// How many wills had reached this worker when the session was resumed, if it was.
     pub fn wills_before(&self) -> Option<u64> {
         self.wills_before
+    }
+
+    /// Frees the memory that earlier bursts have left.
+    pub(super) fn shrink(&mut self) {
+        self.session.shrink();
+        self.unconfirmed.shrink();
+        if !self.reads_retained()
+            && let Some(feed) = self.session.feed_mut()
+        {
+            feed.copies.forget_publishes();
+        }
     }
 
     /// Whether nothing is read from the client for now.

@@ -368,6 +368,9 @@ impl Clients {
     pub fn recount(&mut self, mut each: impl FnMut(ConnKey, &Client, usize, usize)) {
         self.table.mark_idle(|conn| {
             conn.out.shrink();
+            if let Phase::Active(client) = &mut conn.phase {
+                client.shrink();
+            }
             if let Some(client) = conn.client() {
                 let buffered = conn.out.len() + client.session.queued_bytes();
                 each(conn.key, client, buffered, conn.unread.len());

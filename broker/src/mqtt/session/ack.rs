@@ -6,6 +6,8 @@ use std::collections::{BTreeSet, VecDeque};
 use rookery_base::clock::Moment;
 
 use crate::mqtt::codec::{PacketId, QoS, ReasonCode};
+use crate::rare::Rare;
+use crate::shrink::Shrink;
 
 #[derive(Debug)]
 struct Pending {
@@ -45,7 +47,7 @@ pub enum Owed {
 pub struct PendingAcks {
     /// Number of the first entry.
     base: u64,
-    queue: VecDeque<Pending>,
+    queue: Rare<VecDeque<Pending>>,
     /// Entries that use up the receive window, see [`Pending::counts`].
     counted: usize,
 }
@@ -75,19 +77,19 @@ impl PendingAcks {
     pub fn push(&mut self, packet_id: PacketId, qos: QoS, reason: ReasonCode, waiting: u16, now: Moment) {
         let pending = Pending { packet_id, qos, reason, waiting, needed: 0, held: false, since: now };
         self.counted += usize::from(pending.counts());
-        self.queue.push_back(pending);
+        self.queue.made().push_back(pending);
     }
 
     /// Publish `number` is acknowledged only after `confirmations` live nodes have confirmed it.
     pub fn need(&mut self, number: u64, confirmations: u16) {
-        if let Some(entry) = self.at(number).and_then(|at| self.queue.get_mut(at)) {
+        if let Some(entry) = self.entry_mut(number) {
             entry.needed = confirmations;
         }
     }
 
     /// The newest publish waits for the broker's hook. Returns its number.
     pub fn hold(&mut self) -> u64 {
-        if let Some(last) = self.queue.back_mut() {
+        if let Some(last) = self.queue.existing().and_then(VecDeque::back_mut) {
             last.held = true;
         }
         self.next_number().saturating_sub(1)
@@ -97,7 +99,7 @@ impl PendingAcks {
     /// identifier of a QoS 2 publish that is refused.
     pub fn settle(&mut self, number: u64, reason: ReasonCode, waiting: u16, now: Moment) -> Option<PacketId> {
         let at = self.at(number)?;
-        let entry = self.queue.get_mut(at).filter(|entry| entry.held)?;
+        let entry = self.queue.existing()?.get_mut(at).filter(|entry| entry.held)?;
         let counted = entry.counts();
         (entry.held, entry.reason, entry.waiting, entry.since) = (false, reason, waiting, now);
         self.counted += usize::from(entry.counts() && !counted);
@@ -106,7 +108,7 @@ impl PendingAcks {
 
     /// What the acknowledgement `number` waits for.
     pub fn owed(&self, number: u64) -> Owed {
-        match self.at(number).and_then(|at| self.queue.get(at)) {
+        match self.entry(number) {
             None | Some(Pending { needed: 0, .. }) => Owed::Nothing,
             Some(Pending { waiting: 0, .. }) => Owed::Unconfirmed,
             Some(_) => Owed::Acceptance,
@@ -116,14 +118,14 @@ impl PendingAcks {
     /// Publish `number` lacked confirmations and was sent to `waiting` further destinations; `confirmations` of them
     /// must confirm it.
     pub fn wait_again(&mut self, number: u64, waiting: u16, confirmations: u16) {
-        if let Some(entry) = self.at(number).and_then(|at| self.queue.get_mut(at)) {
+        if let Some(entry) = self.entry_mut(number) {
             (entry.waiting, entry.needed) = (waiting, confirmations);
         }
     }
 
     /// Publish `number` was handed to another destination, which has yet to accept it.
     pub fn wait_more(&mut self, number: u64) {
-        if let Some(entry) = self.at(number).and_then(|at| self.queue.get_mut(at)) {
+        if let Some(entry) = self.entry_mut(number) {
             entry.waiting += 1;
         }
     }
@@ -132,7 +134,11 @@ impl PendingAcks {
     /// identifier is returned. For QoS 1 nothing changes: the caller has another destination accept it.
     pub fn fail(&mut self, number: u64) -> Option<PacketId> {
         let at = self.at(number)?;
-        let entry = self.queue.get_mut(at).filter(|entry| entry.qos == QoS::ExactlyOnce && !entry.reason.is_error())?;
+        let entry = self
+            .queue
+            .existing()?
+            .get_mut(at)
+            .filter(|entry| entry.qos == QoS::ExactlyOnce && !entry.reason.is_error())?;
         entry.reason = ReasonCode::UNSPECIFIED_ERROR;
         self.counted += 1;
         Some(entry.packet_id)
@@ -142,7 +148,7 @@ impl PendingAcks {
     /// its next CONNECT. Returns the packet identifier at QoS 2.
     pub fn abandon(&mut self, number: u64) -> Option<PacketId> {
         let at = self.at(number)?;
-        let entry = self.queue.get_mut(at).filter(|entry| entry.held)?;
+        let entry = self.queue.existing()?.get_mut(at).filter(|entry| entry.held)?;
         self.counted -= usize::from(entry.counts());
         entry.held = false;
         let qos = std::mem::replace(&mut entry.qos, QoS::AtMostOnce);
@@ -151,18 +157,18 @@ impl PendingAcks {
 
     /// Whether publish `number` has QoS 2 and waits for the hook.
     pub fn holds_exactly_once(&self, number: u64) -> bool {
-        let entry = self.at(number).and_then(|at| self.queue.get(at));
+        let entry = self.entry(number);
         entry.is_some_and(|entry| entry.held && entry.qos == QoS::ExactlyOnce)
     }
 
     /// The packet identifier of publish `number`.
     pub fn packet_id(&self, number: u64) -> Option<PacketId> {
-        self.at(number).and_then(|at| self.queue.get(at)).map(|entry| entry.packet_id)
+        self.entry(number).map(|entry| entry.packet_id)
     }
 
     /// The same, if it has QoS 2 and its PUBREC will refuse it.
     pub fn refuses(&self, number: u64) -> Option<PacketId> {
-        let entry = self.at(number).and_then(|at| self.queue.get(at));
+        let entry = self.entry(number);
         entry.filter(|it| it.qos == QoS::ExactlyOnce && it.reason.is_error()).map(|it| it.packet_id)
     }
 
@@ -175,6 +181,15 @@ impl PendingAcks {
 
     fn at(&self, number: u64) -> Option<usize> {
         usize::try_from(number.checked_sub(self.base)?).ok()
+    }
+
+    fn entry(&self, number: u64) -> Option<&Pending> {
+        self.queue.get(self.at(number)?)
+    }
+
+    fn entry_mut(&mut self, number: u64) -> Option<&mut Pending> {
+        let at = self.at(number)?;
+        self.queue.existing()?.get_mut(at)
     }
 
     /// Whether the PUBREC of `packet_id` is still owed.
@@ -194,7 +209,7 @@ impl PendingAcks {
 
     /// One destination accepted publish `number` or is gone; `confirmed` if it is a live node that holds the message.
     pub fn accepted(&mut self, number: u64, confirmed: bool) {
-        if let Some(entry) = self.at(number).and_then(|at| self.queue.get_mut(at)) {
+        if let Some(entry) = self.entry_mut(number) {
             entry.waiting = entry.waiting.saturating_sub(1);
             entry.needed = entry.needed.saturating_sub(u16::from(confirmed));
         }
@@ -205,7 +220,7 @@ impl PendingAcks {
         if self.queue.front().is_none_or(|front| front.held || front.waiting > 0 || front.needed > 0) {
             return None;
         }
-        let due = self.queue.pop_front()?;
+        let due = self.queue.existing()?.pop_front()?;
         self.base += 1;
         self.counted -= usize::from(due.counts());
         Some((due.packet_id, due.qos, due.reason))
@@ -218,6 +233,10 @@ impl PendingAcks {
             .find(|pending| pending.qos != QoS::AtMostOnce)
             .filter(|pending| !pending.held)
             .map(|pending| pending.since)
+    }
+
+    pub(super) fn shrink(&mut self) {
+        self.queue.shrink();
     }
 }
 

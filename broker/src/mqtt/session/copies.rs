@@ -47,6 +47,13 @@ impl StoredCopies {
         }
     }
 
+    /// No further copies are read from the store. Once all have come back, no publish can outdate one.
+    pub fn forget_publishes(&mut self) {
+        if self.under_way == 0 {
+            self.newest = Default::default();
+        }
+    }
+
     /// A copy has come back. Returns whether the client has a newer message of its topic.
     pub(super) fn is_outdated(&mut self, topic: &str, time: Option<u64>) -> bool {
         self.under_way = self.under_way.saturating_sub(1);

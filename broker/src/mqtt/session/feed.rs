@@ -21,6 +21,7 @@ use super::message::Kept;
 use super::unacknowledged::{Stage, Unacknowledged};
 use super::{Handshakes, StoredCopies};
 use crate::mqtt::codec::{PacketId, QoS};
+use crate::shrink::Shrink;
 
 /// Most steps in a report, so that it fits into a command even if no two positions are adjacent. So many steps do not wait
 /// for the timed report, and neither do messages with [`Credit::report_bytes`].
@@ -465,6 +466,14 @@ impl Feed {
     /// The number of messages that have arrived and are not sent, and about their bytes.
     pub(super) fn waiting(&self) -> (usize, usize) {
         (self.arrived.len(), self.arrived_cost as usize)
+    }
+
+    pub(super) fn shrink(&mut self) {
+        self.arrived.shrink();
+        self.births.shrink();
+        self.steps.shrink();
+        self.reports.shrink();
+        self.handshakes.shrink();
     }
 }
 

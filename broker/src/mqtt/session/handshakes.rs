@@ -11,6 +11,7 @@ use rookery_storage::messages::Positions;
 
 use super::{PendingAcks, Session};
 use crate::mqtt::codec::PacketId;
+use crate::shrink::Shrink;
 
 /// Most ranges of identifiers that a report names, so that it fits into a command.
 const REPORTED_RANGES: usize = 1000;
@@ -72,6 +73,11 @@ impl Handshakes {
         let known = self.open.remove(&id);
         self.has_caught_up |= is_released && known.is_some();
         known.unwrap_or(if self.has_unknown { Remembering::Any } else { Remembering::These(Vec::new()) })
+    }
+
+    pub(super) fn shrink(&mut self) {
+        self.open.shrink();
+        self.completions.shrink();
     }
 }
 

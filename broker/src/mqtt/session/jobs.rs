@@ -22,6 +22,7 @@ use super::unacknowledged::{Source, Unacknowledged};
 use super::{Dropped, Ending, Message, OutBuffer, Session};
 use crate::mqtt::codec::{Forwardable, QoS, ReasonCode};
 use crate::rare::Empty;
+use crate::shrink::Shrink;
 
 /// The user property that has the partition of a replayed message.
 const PARTITION: &str = "rookery-partition";
@@ -201,6 +202,12 @@ impl Jobs {
         } else {
             self.tell(&job, None);
         }
+    }
+
+    pub(super) fn shrink(&mut self) {
+        self.arrived.shrink();
+        self.assigned.shrink();
+        self.appending.shrink();
     }
 
     /// See [`Session::finish_births`].

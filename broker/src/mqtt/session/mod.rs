@@ -61,6 +61,7 @@ use self::keepalive::KeepAlive;
 use self::window::SendWindow;
 use crate::mqtt::codec::{Connect, Dialect, PacketId, ReasonCode, Version};
 use crate::rare::Rare;
+use crate::shrink::Shrink;
 
 /// The state of one admitted client.
 #[derive(Debug)]
@@ -178,6 +179,14 @@ impl Session {
         self.check_jobs(now, is_read)?;
         self.check_feed(now, is_read)?;
         self.pump(now, out)
+    }
+
+    /// Frees the spare capacity of its queues.
+    pub fn shrink(&mut self) {
+        self.acks.shrink();
+        self.received.shrink();
+        self.window.shrink();
+        self.jobs.existing().into_iter().for_each(jobs::Jobs::shrink);
     }
 
     /// Whether one and a half keep-alive intervals passed without a packet (MQTT 5 §3.1.2.10).

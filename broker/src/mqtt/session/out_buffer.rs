@@ -11,8 +11,6 @@ use crate::rare::Rare;
 /// Payloads of at least this many bytes are shared between subscribers instead of copied for each. Copying more costs
 /// more than another segment in the vectored write.
 pub const SHARE_FROM: usize = 4096;
-/// [`OutBuffer::shrink`] frees an empty buffer that is larger than this, bytes.
-const KEEP_CAPACITY: usize = 1024;
 
 /// Encoded packets that wait for the socket. Small packets are copied into one buffer; large payloads are shared.
 #[derive(Debug, Default)]
@@ -141,7 +139,7 @@ impl OutBuffer {
 
     /// Frees memory that an idle connection does not need.
     pub fn shrink(&mut self) {
-        if self.is_empty() && self.tail.capacity() > KEEP_CAPACITY {
+        if self.is_empty() {
             self.tail = BytesMut::new();
             self.segments = Rare::default();
         }

@@ -9,6 +9,8 @@ use std::sync::Arc;
 use super::jobs::SentJob;
 use super::message::{Kept, Stored};
 use crate::mqtt::codec::{PacketId, QoS};
+use crate::rare::Rare;
+use crate::shrink::Shrink;
 
 /// The stage of a delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +50,7 @@ pub(super) struct Entry {
 
 /// In the order in which they were sent (MQTT-4.6.0-1).
 #[derive(Debug, Default)]
-pub(super) struct Unacknowledged(VecDeque<Entry>);
+pub(super) struct Unacknowledged(Rare<VecDeque<Entry>>);
 
 impl Entry {
     /// The message, if it goes to another member of its shared subscription without a queue.
@@ -80,11 +82,11 @@ impl Unacknowledged {
     }
 
     pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Entry> {
-        self.0.iter_mut()
+        self.0.existing().into_iter().flatten()
     }
 
     pub fn push(&mut self, id: PacketId, stage: Stage, source: Source) {
-        self.0.push_back(Entry { id, stage, source });
+        self.0.made().push_back(Entry { id, stage, source });
     }
 
     /// Identifiers usually follow each other, and clients answer in order (MQTT-4.6.0-2, MQTT-4.6.0-3).
@@ -102,25 +104,29 @@ impl Unacknowledged {
 
     pub fn get_mut(&mut self, id: PacketId) -> Option<&mut Entry> {
         let at = self.find(id)?;
-        self.0.get_mut(at)
+        self.0.existing()?.get_mut(at)
     }
 
     pub fn remove(&mut self, id: PacketId) -> Option<Entry> {
         match self.find(id)? {
-            0 => self.0.pop_front(),
-            at => self.0.remove(at),
+            0 => self.0.existing()?.pop_front(),
+            at => self.0.existing()?.remove(at),
         }
     }
 
     /// Removes and returns the entries for which `is_taken` holds.
     pub fn take_if(&mut self, is_taken: impl Fn(&Entry) -> bool) -> VecDeque<Entry> {
-        let (taken, left) = std::mem::take(&mut self.0).into_iter().partition(is_taken);
-        self.0 = left;
+        let (taken, left) = self.0.take().into_iter().partition::<VecDeque<_>, _>(is_taken);
+        self.0 = left.into_iter().collect();
         taken
     }
 
     /// The first position of the session's queue that is among them.
     pub fn first_position(&self) -> Option<u64> {
         self.iter().filter_map(Entry::position).min()
+    }
+
+    pub fn shrink(&mut self) {
+        self.0.shrink();
     }
 }

@@ -11,6 +11,7 @@ use super::unacknowledged::{Source, Stage, Unacknowledged};
 use super::{OutBuffer, Settings};
 use crate::mqtt::codec::{Connect, PacketId, QoS};
 use crate::rare::Rare;
+use crate::shrink::Shrink;
 
 /// The first identifier that no [`Feed`] uses.
 const FIRST_BESIDE_FEED: PacketId = PacketId::MIN.saturating_add(SEND_WINDOW as u16);
@@ -116,6 +117,12 @@ impl SendWindow {
     /// The stage of the delivery with this identifier; `None` if the identifier is free.
     pub fn stage(&self, id: PacketId) -> Option<Stage> {
         self.unacknowledged.get(id).map(|entry| entry.stage)
+    }
+
+    pub fn shrink(&mut self) {
+        self.unacknowledged.shrink();
+        self.queue.shrink();
+        self.feed.iter_mut().for_each(|feed| feed.shrink());
     }
 
     /// The next free identifier. Identifiers are used in a ring that is larger than the window, so the search ends. It
