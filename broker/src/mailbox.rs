@@ -49,7 +49,7 @@ pub enum Mail {
     Cluster(ClusterEvent),
     /// A new connection. It was accepted `spent` ago; this time counts towards the time limit for its CONNECT.
     Adopt {
-        incoming: Box<Incoming>,
+        incoming: Incoming,
         from: SocketAddr,
         server_name: Option<Arc<str>>,
         /// Whether that is the name of the listener's default broker, because the client has named none.
@@ -62,7 +62,7 @@ pub enum Mail {
     /// the real client.
     AdoptLocal { stream: DuplexStream, from: SocketAddr, transport: Transport, admitted: Box<Admitted> },
     /// An authenticated connection, handed over by another worker or by the proxy of another node.
-    AdoptPassed { incoming: Box<Incoming>, passed: Box<Passed> },
+    AdoptPassed { incoming: Incoming, passed: Box<Passed> },
     /// A token was checked.
     Authenticated { conn: ConnKey, result: Result<Admitted, ReasonCode> },
     /// Publishes from another worker of this node.

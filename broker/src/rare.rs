@@ -16,6 +16,9 @@ pub trait Empty: Default + 'static {
 }
 
 impl<T: Empty> Rare<T> {
+    /// The default, for constants.
+    pub const NONE: Self = Self(None);
+
     /// The collection, to add something. Allocates it if needed.
     pub fn made(&mut self) -> &mut T {
         self.0.get_or_insert_default()
@@ -24,6 +27,11 @@ impl<T: Empty> Rare<T> {
     /// The collection, to change or remove something. `None` if nothing was added yet.
     pub fn existing(&mut self) -> Option<&mut T> {
         self.0.as_deref_mut()
+    }
+
+    /// Frees it if `is_unused` says so.
+    pub fn free_if(&mut self, is_unused: impl FnOnce(&T) -> bool) {
+        self.0.take_if(|all| is_unused(all));
     }
 
     /// Takes the collection out, and frees its memory here.

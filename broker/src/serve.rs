@@ -76,9 +76,9 @@ pub(super) struct Connection {
 }
 
 enum Stage {
-    Open(Box<Incoming>),
+    Open(Incoming),
     /// The last output is being written, until the timer ends.
-    Flushing(Box<Incoming>, Pin<Box<Sleep>>),
+    Flushing(Incoming, Pin<Box<Sleep>>),
     Goodbye(BoxFuture<'static, ()>),
     /// The socket is gone, and the core waits for its turn to end the connection (R21).
     Lost,
@@ -86,7 +86,7 @@ enum Stage {
 }
 
 impl Connection {
-    pub(super) fn new(key: ConnKey, mut incoming: Box<Incoming>) -> Self {
+    pub(super) fn new(key: ConnKey, mut incoming: Incoming) -> Self {
         let memory = Memory { hold: incoming.charge().map(|charge| charge.hold()), is_authenticated: false };
         Self { key, stage: Stage::Open(incoming), memory, is_watched: false, awaits_input: false }
     }
@@ -132,14 +132,14 @@ impl Connection {
     }
 
     /// Gives the stream to the next stage.
-    fn go_on(&mut self, next: impl FnOnce(Box<Incoming>) -> Stage) {
+    fn go_on(&mut self, next: impl FnOnce(Incoming) -> Stage) {
         if let Stage::Open(incoming) | Stage::Flushing(incoming, _) = mem::replace(&mut self.stage, Stage::Ended) {
             self.stage = next(incoming);
         }
     }
 }
 
-fn close(shared: &Shared, key: ConnKey, mut incoming: Box<Incoming>, end: End) -> Stage {
+fn close(shared: &Shared, key: ConnKey, mut incoming: Incoming, end: End) -> Stage {
     let passed = shared.core.borrow_mut().take_passed(key);
     if passed.is_none() && matches!(end, End::Closing) {
         return Stage::Flushing(incoming, Box::pin(sleep(RELEASE_FLUSH)));
@@ -147,7 +147,7 @@ fn close(shared: &Shared, key: ConnKey, mut incoming: Box<Incoming>, end: End) -
     if passed.is_none() && matches!(end, End::Gone) {
         incoming.answer_close();
     }
-    let is_lost = passed.is_none() && matches!(end, End::Gone) && !matches!(*incoming, Incoming::Local(_));
+    let is_lost = passed.is_none() && matches!(end, End::Gone) && !matches!(incoming, Incoming::Local(_));
     if is_lost && shared.core.borrow_mut().waits_to_end(shared.now(), key) {
         return Stage::Lost;
     }
@@ -165,7 +165,7 @@ fn close(shared: &Shared, key: ConnKey, mut incoming: Box<Incoming>, end: End) -
     Stage::Ended
 }
 
-fn after_flush(shared: &Shared, key: ConnKey, incoming: Box<Incoming>) -> Stage {
+fn after_flush(shared: &Shared, key: ConnKey, incoming: Incoming) -> Stage {
     shared.flushed(key);
     // After the client's DISCONNECT no output is on its way that closing the socket could cut off.
     if shared.core.borrow().has_left(key) && !incoming.has_goodbye() {
@@ -191,7 +191,7 @@ fn watch(shared: &Shared, key: ConnKey, incoming: &mut Incoming) -> bool {
 
 /// Shuts down, then reads until the client closes as well. Closing a socket with unread bytes resets the connection,
 /// and the client may lose the DISCONNECT or CONNACK with the reason.
-async fn goodbye(mut incoming: Box<Incoming>) -> io::Result<()> {
+async fn goodbye(mut incoming: Incoming) -> io::Result<()> {
     poll_fn(|cx| incoming.poll_shutdown(cx)).await?;
     while !matches!(
         poll_fn(|cx| incoming.poll_read(cx, &mut [0; DISCARDED_BYTES])).await?,
@@ -201,7 +201,7 @@ async fn goodbye(mut incoming: Box<Incoming>) -> io::Result<()> {
 }
 
 /// As [`goodbye`], for a client whose frames cannot be parsed any more.
-async fn dismiss(mut incoming: Box<Incoming>) -> io::Result<()> {
+async fn dismiss(mut incoming: Incoming) -> io::Result<()> {
     poll_fn(|cx| incoming.poll_shutdown(cx)).await?;
     poll_fn(|cx| incoming.poll_end(cx)).await?;
     while !matches!(poll_fn(|cx| incoming.poll_discard(cx, &mut [0; DISCARDED_BYTES])).await?, Read::End) {}

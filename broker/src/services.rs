@@ -42,7 +42,7 @@ pub trait Services: Send + Sync + 'static {
     /// Logs a refusal, and keeps it for administrators.
     fn refused(&self, refusal: Refusal);
     /// Gives a connection to the cell that serves its broker.
-    fn pass(&self, incoming: Box<Incoming>, passed: Box<Passed>);
+    fn pass(&self, incoming: Incoming, passed: Box<Passed>);
     /// Requests a claim.
     fn claim(&self, request: ClaimRequest);
     /// Withdraws the request for a claim.

@@ -173,13 +173,13 @@ impl AsyncWrite for Movable {
 /// A client's stream over `S`: a TCP socket, except in tests.
 pub enum Incoming<S = Movable> {
     /// Bytes over TCP.
-    Tcp(S),
+    Tcp(Box<S>),
     /// Bytes over TLS.
     Tls(Box<TlsStream<S>>),
     /// WebSocket messages over TCP.
     Ws(Box<WebSocket<S>>),
-    /// WebSocket messages over TLS.
-    Wss(Box<WebSocket<TlsStream<S>>>),
+    /// WebSocket messages over TLS. The allocator rounds two boxes up less than it would one.
+    Wss(Box<WebSocket<Box<TlsStream<S>>>>),
     /// Bytes from a client inside the node.
     Local(DuplexStream),
 }

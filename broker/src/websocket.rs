@@ -22,7 +22,7 @@ const READ_BYTES: usize = 4 << 10;
 /// WebSocket over `S`, for a single task. Messages to the client are written with [`Measured::push`].
 pub struct WebSocket<S> {
     stream: Measured<S>,
-    max_message_bytes: usize,
+    max_message_bytes: u32,
     /// `None` while the connection is idle.
     state: Option<Box<WebSocketContext>>,
     /// Whether `state` may have a pong that is not sent yet.
@@ -40,7 +40,7 @@ impl<S> WebSocket<S> {
     /// A WebSocket that accepts messages of at most `max_message_bytes`, which must not exceed [`MAX_MESSAGE_BYTES`].
     pub fn with_limit(stream: Measured<S>, max_message_bytes: usize) -> Self {
         debug_assert!(max_message_bytes <= MAX_MESSAGE_BYTES, "`Measured` does not count larger frames");
-        Self { stream, max_message_bytes, state: None, owes_pong: false, has_ended: false }
+        Self { stream, max_message_bytes: max_message_bytes as u32, state: None, owes_pong: false, has_ended: false }
     }
 
     /// The stream below it.
@@ -111,7 +111,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> WebSocket<S> {
         cx: &mut Context<'_>,
         library: impl FnOnce(&mut WebSocketContext, &mut NonBlocking<'_, '_, Measured<S>>) -> Result<T, Error>,
     ) -> Poll<Result<T, Error>> {
-        let state = self.state.get_or_insert_with(|| new_state(self.max_message_bytes));
+        let state = self.state.get_or_insert_with(|| new_state(self.max_message_bytes as usize));
         match library(state, &mut NonBlocking { stream: &mut self.stream, cx }) {
             Err(Error::Io(error)) if error.kind() == io::ErrorKind::WouldBlock => Poll::Pending,
             result => Poll::Ready(result),

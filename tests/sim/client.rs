@@ -239,7 +239,7 @@ impl World {
         workers.retain(|worker| accepting.iter().any(|it| Arc::ptr_eq(it, &worker.mailbox)));
         let worker = terms.worker.map_or_else(|| self.rng().pick(&workers), |worker| workers[worker].clone());
         let (own, served) = tokio::io::duplex(SOCKET_BYTES);
-        let (incoming, from) = (Box::new(Incoming::Local(served)), ([192, 0, 2, 1], 1).into());
+        let (incoming, from) = (Incoming::Local(served), ([192, 0, 2, 1], 1).into());
         worker.mailbox.post(Mail::Adopt {
             incoming,
             from,

@@ -47,6 +47,8 @@ pub const FOR_END: RouteIndex = RouteIndex::MAX - 3;
 pub struct RouteSet(u64);
 
 impl RouteSet {
+    pub const NONE: Self = Self(0);
+
     pub fn with(self, routes: &[RouteIndex]) -> Self {
         Self(routes.iter().fold(self.0, |bits, route| bits | 1 << (route % 64)))
     }

@@ -19,7 +19,7 @@ const PER_TURN: usize = 32;
 
 /// A connection from a listener, as in [`Mail::Adopt`](crate::Mail::Adopt).
 pub(super) struct Arrival {
-    pub incoming: Box<Incoming>,
+    pub incoming: Incoming,
     pub from: SocketAddr,
     pub server_name: Option<Arc<str>>,
     pub is_default: bool,
@@ -81,7 +81,7 @@ fn lone_connect(bytes: &[u8]) -> Option<Box<Connect>> {
 
 impl Turns {
     pub(super) fn arrive(&mut self, arrival: Arrival) {
-        if matches!(*arrival.incoming, Incoming::Tcp(_)) && self.shared.core.borrow().parks() {
+        if matches!(arrival.incoming, Incoming::Tcp(_)) && self.shared.core.borrow().parks() {
             self.arrivals.due.push_back((arrival, Read::First));
         } else {
             self.open(arrival, None);
@@ -115,7 +115,7 @@ impl Turns {
     }
 
     fn park_or_open(&mut self, mut arrival: Arrival, read: Read) {
-        if let Incoming::Tcp(socket) = &mut *arrival.incoming {
+        if let Incoming::Tcp(socket) = &mut arrival.incoming {
             let buffer = &mut self.shared.buffer.get_mut()[..FREE_BYTES];
             let count = socket.read_parked(buffer);
             arrival.read = buffer[..count].into();

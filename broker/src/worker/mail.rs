@@ -49,7 +49,7 @@ impl Turns {
             Mail::AdoptLocal { stream, from, transport, admitted } => {
                 let now = shared.config.clock.now();
                 let key = shared.core.borrow_mut().open_admitted(now, from, transport, admitted, true);
-                self.adopt(key, Box::new(Incoming::Local(stream)));
+                self.adopt(key, Incoming::Local(stream));
             }
             Mail::AdoptPassed { incoming, passed } => self.adopt_passed(incoming, *passed),
             Mail::Authenticated { conn, result } => shared.step(Input::Authenticated { conn, result }),
@@ -102,7 +102,7 @@ impl Turns {
         }
     }
 
-    fn adopt_passed(&mut self, mut incoming: Box<Incoming>, passed: Passed) {
+    fn adopt_passed(&mut self, mut incoming: Incoming, passed: Passed) {
         let shared = &self.shared;
         if let Err(error) = incoming.attach() {
             return tracing::warn!(%error, "a new connection cannot be served");

@@ -88,7 +88,7 @@ impl ParkedSockets {
 
     fn socket(&self, key: ParkedKey) -> Option<&TcpStream> {
         let (_, arrival) = self.slots.get(key.index as usize)?.as_ref().filter(|(known, _)| *known == key)?;
-        let Incoming::Tcp(socket) = &*arrival.incoming else { return None };
+        let Incoming::Tcp(socket) = &arrival.incoming else { return None };
         socket.as_parked()
     }
 }

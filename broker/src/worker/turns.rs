@@ -213,7 +213,7 @@ impl Turns {
     }
 
     /// Begins to serve a connection that the core has opened.
-    pub(super) fn adopt(&mut self, key: ConnKey, incoming: Box<Incoming>) {
+    pub(super) fn adopt(&mut self, key: ConnKey, incoming: Incoming) {
         let (slot, alarm) = (key.index as usize, Alarm::new(key.index, self.shared.mailbox()));
         self.connections.resize_with(self.connections.len().max(slot + 1), || None);
         let (connection, waker) = (Connection::new(key, incoming), Waker::from(alarm.clone()));

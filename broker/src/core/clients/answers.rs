@@ -3,9 +3,33 @@
 use std::sync::Arc;
 
 use super::client::{Client, PENDING_ANSWERS};
+use super::reads::Reads;
 use crate::mqtt::codec::{PacketId, ReasonCode, Subscribe};
 use crate::mqtt::session::Ending;
-use crate::rare::Rare;
+use crate::rare::Empty;
+
+/// What is under way for a client's SUBSCRIBEs and UNSUBSCRIBEs. Most clients subscribe only once, so it is freed when all is done.
+#[derive(Debug, Default)]
+pub(super) struct Subscribing {
+    /// SUBACKs and UNSUBACKs that wait.
+    pub answers: Vec<Answer>,
+    /// Changes of subscriptions that the shard has yet to store.
+    pub persisting: Option<Persisting>,
+    /// A SUBSCRIBE that waits for the other nodes' counts.
+    pub counting: Option<Box<Counting>>,
+    /// Subscriptions whose retained messages the client has yet to get.
+    pub reads: Reads,
+}
+
+impl Empty for Subscribing {
+    const EMPTY: &'static Self = &Self { answers: Vec::new(), persisting: None, counting: None, reads: Reads::NONE };
+}
+
+impl Subscribing {
+    pub fn is_done(&self) -> bool {
+        self.answers.is_empty() && self.persisting.is_none() && self.counting.is_none() && self.reads.is_empty()
+    }
+}
 
 /// The answer to a SUBSCRIBE or UNSUBSCRIBE.
 #[derive(Debug)]
@@ -58,7 +82,7 @@ impl Client {
     /// # Errors
     /// The identifier is in use (MQTT-2.2.1-3): the client could not tell the answers apart.
     pub fn check_unused(&self, packet_id: PacketId) -> Result<(), Ending> {
-        match self.answers.iter().any(|answer| answer.packet_id == packet_id) {
+        match self.subscribing.answers.iter().any(|answer| answer.packet_id == packet_id) {
             true => Err(Ending::with(ReasonCode::PROTOCOL_ERROR, "a packet identifier that is in use")),
             false => Ok(()),
         }
@@ -66,47 +90,45 @@ impl Client {
 
     /// Keeps an answer until it may be sent.
     pub fn keep_answer(&mut self, answer: Answer) {
-        self.answers.made().push(answer);
+        self.subscribing.made().answers.push(answer);
     }
 
     /// Whether so many answers wait that nothing is read from the client.
     pub fn has_full_answers(&self) -> bool {
-        self.answers.len() >= PENDING_ANSWERS
+        self.subscribing.answers.len() >= PENDING_ANSWERS
     }
 
     /// A barrier or the shard has answered for `packet_id`; `note` may change the reason codes. Returns the answer if
     /// this was the last thing that it waited for.
     pub fn advance_answer(&mut self, packet_id: PacketId, note: impl FnOnce(&mut Answer)) -> Option<Answer> {
-        let at = self.answers.iter().position(|answer| answer.packet_id == packet_id)?;
-        let answer = &mut self.answers.made()[at];
+        let answers = &mut self.subscribing.existing()?.answers;
+        let at = answers.iter().position(|answer| answer.packet_id == packet_id)?;
+        let answer = &mut answers[at];
         answer.waiting -= 1;
         note(answer);
-        let due = (answer.waiting == 0).then(|| self.answers.made().swap_remove(at));
-        if self.answers.is_empty() {
-            // Most clients never subscribe again, so the memory is freed.
-            self.answers = Rare::default();
-        }
+        let due = (answer.waiting == 0).then(|| answers.swap_remove(at));
+        self.subscribing.free_if(Subscribing::is_done);
         due
     }
 
     /// Changes of subscriptions were sent to the shard. Nothing is read from the client until the shard has answered.
     pub fn begin_persisting(&mut self, persisting: Persisting) {
-        self.persisting = Some(Box::new(persisting));
+        self.subscribing.made().persisting = Some(persisting);
     }
 
     /// The shard has answered for the changes `token`. `None` if they are not the last ones.
     pub fn persisted(&mut self, token: u64) -> Option<Persisting> {
-        self.persisting.take_if(|persisting| persisting.token == token).map(|persisting| *persisting)
+        self.subscribing.existing()?.persisting.take_if(|persisting| persisting.token == token)
     }
 
     /// Other nodes were asked for their counts. Nothing is read from the client until they have answered.
     pub fn begin_counting(&mut self, counting: Counting) {
-        self.counting = Some(Box::new(counting));
+        self.subscribing.made().counting = Some(Box::new(counting));
     }
 
     /// Ends the wait for the other nodes' counts, and returns the SUBSCRIBE.
     pub fn take_counting(&mut self) -> Option<Counting> {
-        self.counting.take().map(|counting| *counting)
+        self.subscribing.existing()?.counting.take().map(|counting| *counting)
     }
 
     /// Whether the number of subscribers is limited, and the client is not counted for this filter.

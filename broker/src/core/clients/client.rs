@@ -11,9 +11,7 @@ use rookery_base::small_map::SmallMap;
 use rookery_base::text::prefix;
 use rookery_shard::worker_api::Retained;
 
-use super::answers::{Answer, Counting, Persisting};
-use super::meter::Meter;
-use super::reads::Reads;
+use super::answers::Subscribing;
 use super::turns::FirstRequests;
 use crate::core::keys::{RouteIndex, RouteSet, TenantIndex};
 use crate::core::tenants::{Matches, Subscriber, of_session, of_subscription, of_will};
@@ -21,8 +19,8 @@ use crate::core::view::{Admitted, Principal};
 use crate::core::will::birth::BirthTopic;
 use crate::mqtt::codec::QoS;
 use crate::mqtt::session::stamp::Stamp;
-use crate::mqtt::session::{Owed, Session, Settings};
-use crate::rare::Rare;
+use crate::mqtt::session::{Owed, Rates, Session, Settings};
+use crate::rare::{Empty, Rare};
 use crate::shrink::Shrink;
 
 /// How a message goes to other workers, nodes or shards.
@@ -59,38 +57,25 @@ pub struct Client {
     pub(super) admitted: Admitted,
     nonce: Nonce,
     epoch: Epoch,
-    tenant: TenantIndex,
+    tenant: u32,
     /// The filters of its subscriptions, with the `$share` prefix of shared ones.
     pub(super) filters: SmallMap<Arc<str>, ()>,
     /// The memory for those subscriptions.
     subscription_bytes: u32,
     /// Its session in the shard, if the shard keeps one.
-    durable: Option<Durable>,
-    /// SUBACKs and UNSUBACKs that wait.
-    pub(super) answers: Rare<Vec<Answer>>,
-    /// Changes of subscriptions that the shard has yet to store.
-    pub(super) persisting: Option<Box<Persisting>>,
+    stored: Option<Box<Stored>>,
+    pub(super) subscribing: Rare<Subscribing>,
     /// True if the shard has the same subscriptions, no retained messages are pending, and all nodes have the filters.
     /// It can only be set when a session is resumed. Sending any change to the shard clears it.
     pub(in crate::core) has_settled_subscriptions: bool,
-    /// A SUBSCRIBE that waits for the other nodes' counts.
-    pub(super) counting: Option<Box<Counting>>,
     /// Filters for which it is counted as a subscriber. Only limited subscriptions are counted.
     pub(super) counted: Rare<BTreeSet<Arc<str>>>,
-    publisher: Option<Box<Publisher>>,
-    /// Retained messages of this client that may lack confirmations, with the numbers of their acknowledgements.
-    unconfirmed: Rare<Vec<(u64, Arc<Retained>)>>,
-    /// Subscriptions whose retained messages the client has yet to get.
-    pub(super) reads: Reads,
-    /// When it last published a message that other workers or nodes must accept.
-    forwarded: Option<Moment>,
-    /// Whether any of its messages was [`Forwarded::Unawaited`].
-    has_unawaited: bool,
-    /// The routes that those messages took.
-    unawaited_routes: RouteSet,
-    /// If the session was resumed: how many wills had reached this worker before.
-    wills_before: Option<u64>,
-    pub(super) meter: Meter,
+    publisher: Rare<Publisher>,
+    /// Allocated when a limit first applies.
+    pub(super) rates: Option<Box<Rates>>,
+    /// Whether it has sent more bytes than its rate allows, or its tenant has matched too much. Then nothing is
+    /// read until a tick finds that the rate is met.
+    pub(super) is_paced: bool,
     /// Whether its next publish waits for room in the log of its ingest.
     pub(super) awaits_log: bool,
     /// The size of the will that its shard has.
@@ -99,6 +84,14 @@ pub struct Client {
     first_requests: FirstRequests,
     /// Whether it counts in its broker's limit `connections`.
     is_in_connection_limit: bool,
+}
+
+/// What only a client with a session in its shard needs.
+#[derive(Debug)]
+struct Stored {
+    durable: Durable,
+    /// If the session was resumed: how many wills had reached this worker before.
+    wills_before: Option<u64>,
 }
 
 /// What only a client that publishes needs.
@@ -110,6 +103,27 @@ struct Publisher {
     topic: String,
     generation: u64,
     matches: Option<Arc<Matches>>,
+    /// Its retained messages that may lack confirmations, with the numbers of their acknowledgements.
+    unconfirmed: Rare<Vec<(u64, Arc<Retained>)>>,
+    /// When it last published a message that other workers or nodes must accept.
+    forwarded: Option<Moment>,
+    /// Whether any of its messages was [`Forwarded::Unawaited`].
+    has_unawaited: bool,
+    /// The routes that those messages took.
+    unawaited_routes: RouteSet,
+}
+
+impl Empty for Publisher {
+    const EMPTY: &'static Self = &Self {
+        ingest_user: None,
+        topic: String::new(),
+        generation: 0,
+        matches: None,
+        unconfirmed: Rare::NONE,
+        forwarded: None,
+        has_unawaited: false,
+        unawaited_routes: RouteSet::NONE,
+    };
 }
 
 impl Client {
@@ -127,23 +141,16 @@ impl Client {
             admitted,
             nonce,
             epoch,
-            tenant,
+            tenant: tenant as u32,
             filters: SmallMap::default(),
             subscription_bytes: 0,
-            durable,
-            answers: Rare::default(),
-            persisting: None,
-            counting: None,
+            stored: durable.map(|durable| Box::new(Stored { durable, wills_before: None })),
+            subscribing: Rare::default(),
             counted: Rare::default(),
-            publisher: None,
-            unconfirmed: Rare::default(),
-            reads: Reads::default(),
-            forwarded: None,
-            has_unawaited: false,
-            unawaited_routes: RouteSet::default(),
-            wills_before: None,
+            publisher: Rare::default(),
             has_settled_subscriptions: false,
-            meter: Meter::default(),
+            rates: None,
+            is_paced: false,
             awaits_log: false,
             will_bytes: 0,
             birth_topic: None,
@@ -160,15 +167,14 @@ impl Client {
     /// The same client, with the user name of its CONNECT. Only the metrics of an ingest need that unverified name.
     pub fn with_user_name(mut self, name: Option<&str>) -> Self {
         if self.admitted.ingest().is_some() {
-            self.publisher.get_or_insert_default().ingest_user =
-                name.map(|name| prefix(name, INGEST_USER_BYTES).into());
+            self.publisher.made().ingest_user = name.map(|name| prefix(name, INGEST_USER_BYTES).into());
         }
         self
     }
 
     /// What push subscriptions and ingests learn about the publisher of its messages.
     pub fn stamp(&self) -> Stamp<'_> {
-        let chosen = self.publisher.as_ref().and_then(|it| it.ingest_user.as_deref());
+        let chosen = self.publisher.ingest_user.as_deref();
         let user = chosen.or(self.admitted.user().map(|name| &**name));
         Stamp {
             client: &self.admitted.client,
@@ -199,7 +205,7 @@ impl Client {
 
     /// The bytes that the client's session and will take from the broker's memory budget.
     pub fn kept_bytes(&self) -> usize {
-        self.durable.map_or(0, |_| of_session(self.id())) + of_will(self.will_bytes())
+        self.durable().map_or(0, |_| of_session(self.id())) + of_will(self.will_bytes())
     }
 
     /// The subscriptions that it may make without waiting for a turn.
@@ -214,7 +220,7 @@ impl Client {
 
     /// Whether it is a member of a shared subscription or reads a named queue, or has a SUBSCRIBE pending that may make it one.
     pub fn may_be_member(&self) -> bool {
-        self.session.has_consumers() || self.counting.is_some()
+        self.session.has_consumers() || self.subscribing.counting.is_some()
     }
 
     /// Its client ID.
@@ -229,7 +235,7 @@ impl Client {
 
     /// Its tenant's index on this worker.
     pub fn tenant(&self) -> TenantIndex {
-        self.tenant
+        self.tenant as TenantIndex
     }
 
     /// Its tenant's settings.
@@ -254,12 +260,12 @@ impl Client {
 
     /// Its session, if it may outlive the connection.
     pub fn durable(&self) -> Option<Durable> {
-        self.durable
+        self.stored.as_ref().map(|stored| stored.durable)
     }
 
     /// The name of its session, if its queue is in its shard.
     pub fn session_name(&self) -> Option<SessionName> {
-        Some(SessionName { shard: self.session.feed()?.shard(), id: self.durable?.id })
+        Some(SessionName { shard: self.session.feed()?.shard(), id: self.durable()?.id })
     }
 
     /// Its protocol state.
@@ -299,16 +305,16 @@ impl Client {
     pub fn unsubscribed(&mut self, filter: &str) -> Option<Arc<str>> {
         let (filter, ()) = self.filters.remove(filter)?;
         self.subscription_bytes = self.subscription_bytes.saturating_sub(of_subscription(&filter) as u32);
-        self.reads.forget_waiting(&filter);
+        self.forget_waiting_read(&filter);
         Some(filter)
     }
 
     /// The facts about this client that `Tenants::check_room` needs for a new subscription.
     pub fn as_subscriber(&self) -> Subscriber {
         Subscriber {
-            tenant: self.tenant,
+            tenant: self.tenant(),
             owner: self.admitted.ownership.owner,
-            is_stored: self.durable.is_some(),
+            is_stored: self.stored.is_some(),
             subscription_bytes: self.subscription_bytes as usize,
         }
     }
@@ -317,7 +323,7 @@ impl Client {
     /// this `generation`. A clone would cost each message two atomic operations.
     #[inline(always)]
     pub fn take_matches(&mut self, generation: u64, topic: &str) -> Option<Arc<Matches>> {
-        let recent = self.publisher.get_or_insert_default();
+        let recent = self.publisher.made();
         let is_valid = mem::replace(&mut recent.generation, generation) == generation;
         if recent.topic == topic && is_valid {
             return recent.matches.take();
@@ -333,22 +339,23 @@ impl Client {
     /// Remembers the matches for the topic and the generation of the last [`Client::take_matches`].
     #[inline(always)]
     pub fn remember_matches(&mut self, matches: Arc<Matches>) {
-        if let Some(recent) = self.publisher.as_mut().filter(|_| matches.receivers.len() <= RECENT_RECEIVERS) {
+        if let Some(recent) = self.publisher.existing().filter(|_| matches.receivers.len() <= RECENT_RECEIVERS) {
             recent.matches = Some(matches);
         }
     }
 
     /// Bytes of the topics that are remembered for it: its aliases, and its last topic.
     pub fn topic_bytes(&self) -> usize {
-        self.session.alias_bytes() + self.publisher.as_ref().map_or(0, |recent| recent.topic.capacity())
+        self.session.alias_bytes() + self.publisher.topic.capacity()
     }
 
     /// Notes that the client published a message that other workers or nodes must accept.
     pub fn forwarded(&mut self, now: Moment, how: Forwarded<'_>) {
-        self.forwarded = Some(now);
+        let publisher = self.publisher.made();
+        publisher.forwarded = Some(now);
         if let Forwarded::Unawaited(routes) = how {
-            self.has_unawaited = true;
-            self.unawaited_routes = self.unawaited_routes.with(routes);
+            publisher.has_unawaited = true;
+            publisher.unawaited_routes = publisher.unawaited_routes.with(routes);
         }
     }
 
@@ -359,33 +366,38 @@ impl Client {
 
     /// Whether it has published a message of which it cannot know when all subscribers have it.
     pub fn has_unawaited(&self) -> bool {
-        self.has_unawaited
+        self.publisher.has_unawaited
     }
 
     /// The routes that such messages took.
     pub fn unawaited_routes(&self) -> RouteSet {
-        self.unawaited_routes
+        self.publisher.unawaited_routes
     }
 
     /// Whether other workers or nodes may still have to accept its publishes.
     pub fn may_be_owed(&self, now: Moment) -> bool {
-        self.forwarded.is_some_and(|at| now.since(at) < PUBLISH_TIMEOUT)
+        self.publisher.forwarded.is_some_and(|at| now.since(at) < PUBLISH_TIMEOUT)
     }
 
     /// The session is resumed at this worker, which `wills` wills have reached so far.
     pub fn resumes_here(&mut self, wills: u64) {
-        self.wills_before = Some(wills);
+        if let Some(stored) = &mut self.stored {
+            stored.wills_before = Some(wills);
+        }
     }
 
     /// How many wills had reached this worker when the session was resumed, if it was.
     pub fn wills_before(&self) -> Option<u64> {
-        self.wills_before
+        self.stored.as_ref()?.wills_before
     }
 
     /// Frees the memory that earlier bursts have left.
     pub(super) fn shrink(&mut self) {
         self.session.shrink();
-        self.unconfirmed.shrink();
+        self.subscribing.free_if(Subscribing::is_done);
+        if let Some(publisher) = self.publisher.existing() {
+            publisher.unconfirmed.shrink();
+        }
         if !self.reads_retained()
             && let Some(feed) = self.session.feed_mut()
         {
@@ -395,12 +407,12 @@ impl Client {
 
     /// Whether nothing is read from the client for now.
     pub(super) fn waits(&self) -> bool {
-        let asks = self.persisting.is_some() || self.counting.is_some();
-        asks || self.awaits_log || self.session.paused() || self.meter.waits()
+        let asks = self.subscribing.persisting.is_some() || self.subscribing.counting.is_some();
+        asks || self.awaits_log || self.session.paused() || self.is_paced
     }
 
     pub(super) fn pending_answers(&self) -> usize {
-        self.answers.len()
+        self.subscribing.answers.len()
     }
 
     /// The acknowledgement `number` also waits until `needed` other nodes have confirmed `message` (P9).
@@ -410,20 +422,20 @@ impl Client {
             return;
         }
         // Acknowledged messages are removed here, or at the next tick.
-        if self.unconfirmed.len() >= 2 * self.session.acks.len() {
+        if self.publisher.unconfirmed.len() >= 2 * self.session.acks.len() {
             self.forget_confirmed();
         }
-        self.unconfirmed.made().push((number, message));
+        self.publisher.made().unconfirmed.made().push((number, message));
     }
 
     pub(super) fn has_unconfirmed(&self) -> bool {
-        !self.unconfirmed.is_empty()
+        !self.publisher.unconfirmed.is_empty()
     }
 
     /// Forgets retained messages whose publishes were acknowledged.
     fn forget_confirmed(&mut self) {
-        let Self { unconfirmed, session, .. } = self;
-        if let Some(unconfirmed) = unconfirmed.existing() {
+        let Self { publisher, session, .. } = self;
+        if let Some(unconfirmed) = publisher.existing().and_then(|publisher| publisher.unconfirmed.existing()) {
             unconfirmed.retain(|(number, _)| session.acks.owed(*number) != Owed::Nothing);
         }
     }
@@ -432,12 +444,12 @@ impl Client {
     /// be sent again.
     pub(super) fn lacks_confirmations(&mut self) -> bool {
         self.forget_confirmed();
-        self.unconfirmed.iter().any(|(number, _)| self.session.acks.owed(*number) == Owed::Unconfirmed)
+        self.publisher.unconfirmed.iter().any(|(number, _)| self.session.acks.owed(*number) == Owed::Unconfirmed)
     }
 
     /// The retained messages that must be sent again, with the numbers of their acknowledgements.
     pub fn unconfirmed(&self) -> Vec<(u64, Arc<Retained>)> {
         let lacks = |(number, _): &&(u64, Arc<Retained>)| self.session.acks.owed(*number) == Owed::Unconfirmed;
-        self.unconfirmed.iter().filter(lacks).cloned().collect()
+        self.publisher.unconfirmed.iter().filter(lacks).cloned().collect()
     }
 }

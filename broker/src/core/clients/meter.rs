@@ -6,34 +6,10 @@ use rookery_base::topics::validate_filter;
 
 use super::client::Client;
 use crate::mqtt::codec::{ReasonCode, Subscribe, SubscribeFilter};
-use crate::mqtt::session::{Ending, Rates, allow};
+use crate::mqtt::session::{Ending, allow};
 
 /// Replays that one client may have. Each makes a shard read from its disk.
 const REPLAYS: usize = 8;
-
-/// Measures how fast a client sends.
-#[derive(Debug, Default)]
-pub(super) struct Meter {
-    /// Allocated when a limit first applies.
-    rates: Option<Box<Rates>>,
-    /// Whether the client has sent more bytes than its rate allows, or its tenant has matched too much. Then nothing is
-    /// read until a tick finds that the rate is met.
-    waits: bool,
-}
-
-impl Meter {
-    fn rates(&mut self) -> &mut Rates {
-        self.rates.get_or_insert_default()
-    }
-
-    pub fn pause(&mut self) {
-        self.waits = true;
-    }
-
-    pub fn waits(&self) -> bool {
-        self.waits
-    }
-}
 
 impl Client {
     /// Whether the rate of its packets or bytes is limited.
@@ -46,35 +22,39 @@ impl Client {
     /// # Errors
     /// 0x96: more packets per second than the tenant's settings allow.
     pub(super) fn meter(&mut self, now: Moment, bytes: usize) -> Result<bool, Ending> {
-        let (settings, meter) = (&self.admitted.settings, &mut self.meter);
+        let (settings, rates) = (&self.admitted.settings, self.rates.get_or_insert_default());
         let limits = (settings.packets_per_second, settings.bytes_per_second);
         if settings.exempt {
-            meter.rates().owe(now, limits, bytes);
+            rates.owe(now, limits, bytes);
         } else {
-            meter.rates().count(now, limits, bytes)?;
+            rates.count(now, limits, bytes)?;
         }
-        let waited = meter.waits;
-        meter.waits = meter.rates().is_in_debt(now, limits);
-        Ok(meter.waits && !waited)
+        let waited = self.is_paced;
+        self.is_paced = rates.is_in_debt(now, limits);
+        Ok(self.is_paced && !waited)
     }
 
     /// Takes back the count of a packet that could not be performed yet: it is counted when it is performed.
     pub fn unmeter(&mut self, now: Moment, bytes: usize) {
-        let (settings, meter) = (&self.admitted.settings, &mut self.meter);
+        let Some(rates) = &mut self.rates else { return };
+        let settings = &self.admitted.settings;
         if settings.packets_per_second != 0 {
-            meter.rates().packets.put_back(settings.packets_per_second, 1);
+            rates.packets.put_back(settings.packets_per_second, 1);
         }
         if settings.bytes_per_second != 0 {
-            meter.rates().bytes.put_back(settings.bytes_per_second, bytes as u64);
-            meter.waits &= meter.rates().bytes.in_debt(now);
+            rates.bytes.put_back(settings.bytes_per_second, bytes as u64);
+            self.is_paced &= rates.bytes.in_debt(now);
         }
     }
 
     /// Whether the client still has to wait because of its rates. If the limit was removed, the wait ends.
     pub(super) fn still_waits(&mut self, now: Moment) -> bool {
         let settings = &self.admitted.settings;
-        self.meter.waits = self.meter.rates().is_in_debt(now, (settings.packets_per_second, settings.bytes_per_second));
-        self.meter.waits
+        self.is_paced = self
+            .rates
+            .get_or_insert_default()
+            .is_in_debt(now, (settings.packets_per_second, settings.bytes_per_second));
+        self.is_paced
     }
 
     /// Checks that the client may publish to this topic name, which must be valid.
@@ -86,7 +66,7 @@ impl Client {
     /// Checks that the client may publish another message now, and counts the message.
     pub fn may_publish_now(&mut self, now: Moment) -> Result<(), Ending> {
         let most = self.admitted.settings.publishes_per_second;
-        if most == 0 || self.meter.rates().publishes.take(now, most) {
+        if most == 0 || self.rates.get_or_insert_default().publishes.take(now, most) {
             return Ok(());
         }
         Err(Ending::with(ReasonCode::QUOTA_EXCEEDED, "more messages per second than allowed"))

@@ -259,7 +259,7 @@ impl Clients {
     /// Stops reading from the connection until the next tick.
     pub fn pause(&mut self, key: ConnKey) {
         if let Some(client) = self.active(key) {
-            client.meter.pause();
+            client.is_paced = true;
             self.paced.push(key);
         }
     }

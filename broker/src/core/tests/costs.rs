@@ -99,8 +99,8 @@ fn a_client_that_connects_and_subscribes() {
         }
     });
     check("allocations, with those of the test's client", counted.count_total, 66.4);
-    check("bytes", counted.bytes_current.unsigned_abs(), 1636.0);
-    assert!(size_of::<clients::Client>() <= 640, "the allocator's next size is 768 bytes");
+    check("bytes", counted.bytes_current.unsigned_abs(), 1270.0);
+    assert!(size_of::<clients::Client>() <= 448, "the allocator's next size is 512 bytes");
 }
 
 #[test]

@@ -5,34 +5,50 @@ use std::sync::Arc;
 
 use super::Ending;
 use crate::mqtt::codec::{Connect, PublishHead, ReasonCode};
-use crate::rare::Rare;
+use crate::rare::{Empty, Rare};
 
 /// Most aliases that the server sets on one connection, even if the client allows more.
 const OUTBOUND_ALIASES: u16 = 32;
 /// Longest topic that gets an alias, bytes. With `OUTBOUND_ALIASES` it bounds the memory of a connection's table.
 const ALIASED_TOPIC_BYTES: usize = 1024;
 
-/// The aliases that a client has set; CONNACK announced how many it may set.
+/// The aliases of one connection.
 #[derive(Debug)]
-pub(super) struct InboundAliases {
-    maximum: u16,
-    /// Bytes of the table and its topics.
-    bytes: u32,
-    topics: Rare<Vec<Option<Arc<str>>>>,
+pub(super) struct Aliases {
+    /// How many the client may set, as CONNACK has announced.
+    inbound_maximum: u16,
+    /// At most what the client's CONNECT allows (MQTT-3.1.2-26, MQTT-3.1.2-27).
+    outbound_maximum: u16,
+    tables: Rare<Tables>,
 }
 
-impl InboundAliases {
-    pub fn new(maximum: u16) -> Self {
-        Self { maximum, bytes: 0, topics: Rare::default() }
+#[derive(Debug, Default)]
+struct Tables {
+    inbound: Vec<Option<Arc<str>>>,
+    /// Bytes of `inbound` and its topics.
+    inbound_bytes: usize,
+    /// The first topics keep their aliases as long as the connection lasts.
+    outbound: BTreeMap<Box<str>, u16>,
+}
+
+impl Empty for Tables {
+    const EMPTY: &'static Self = &Self { inbound: Vec::new(), inbound_bytes: 0, outbound: BTreeMap::new() };
+}
+
+impl Aliases {
+    pub fn new(connect: &Connect, inbound_maximum: u16) -> Self {
+        let outbound_maximum = connect.properties.topic_alias_maximum.unwrap_or(0).min(OUTBOUND_ALIASES);
+        Self { inbound_maximum, outbound_maximum, tables: Rare::default() }
     }
 
-    pub fn bytes(&self) -> usize {
-        self.bytes as usize
+    /// Bytes of the aliases that the client has set.
+    pub fn inbound_bytes(&self) -> usize {
+        self.tables.inbound_bytes
     }
 
     /// The topic of a PUBLISH with `alias`; sets the alias if `topic` is not empty.
     pub fn resolve(&mut self, alias: u16, topic: &str) -> Result<Arc<str>, Ending> {
-        if alias == 0 || alias > self.maximum {
+        if alias == 0 || alias > self.inbound_maximum {
             return Err(Ending::with(
                 ReasonCode::TOPIC_ALIAS_INVALID,
                 "topic alias 0, or above the Topic Alias Maximum in CONNACK",
@@ -40,54 +56,40 @@ impl InboundAliases {
         }
         let slot = usize::from(alias) - 1;
         if topic.is_empty() {
-            let known = self.topics.get(slot).cloned().flatten();
+            let known = self.tables.inbound.get(slot).cloned().flatten();
             return known.ok_or(Ending::with(
                 ReasonCode::PROTOCOL_ERROR,
                 "topic alias without a topic, and never set on this connection",
             ));
         }
-        if self.topics.len() <= slot {
-            self.bytes = self.bytes.saturating_add(((slot + 1 - self.topics.len()) * size_of::<Arc<str>>()) as u32);
-            self.topics.made().resize(slot + 1, None);
+        let Tables { inbound, inbound_bytes, .. } = self.tables.made();
+        if inbound.len() <= slot {
+            *inbound_bytes += (slot + 1 - inbound.len()) * size_of::<Arc<str>>();
+            inbound.resize(slot + 1, None);
         }
-        if self.topics[slot].as_deref() != Some(topic) {
-            let old = self.topics.made()[slot].replace(topic.into()).map_or(0, |old| old.len());
-            self.bytes = self.bytes.saturating_sub(old as u32).saturating_add(topic.len() as u32);
+        if inbound[slot].as_deref() != Some(topic) {
+            *inbound_bytes += topic.len();
+            *inbound_bytes -= inbound[slot].replace(topic.into()).map_or(0, |old| old.len());
         }
-        Ok(self.topics[slot].clone().unwrap_or_else(|| topic.into()))
-    }
-}
-
-/// The aliases that the server set towards a client: the first topics keep them as long as the connection lasts.
-#[derive(Debug)]
-pub(super) struct OutboundAliases {
-    /// At most what the client's CONNECT allows (MQTT-3.1.2-26, MQTT-3.1.2-27).
-    maximum: u16,
-    known: Rare<BTreeMap<Box<str>, u16>>,
-}
-
-impl OutboundAliases {
-    pub fn new(connect: &Connect) -> Self {
-        let maximum = connect.properties.topic_alias_maximum.unwrap_or(0).min(OUTBOUND_ALIASES);
-        Self { maximum, known: Rare::default() }
+        Ok(inbound[slot].clone().unwrap_or_else(|| topic.into()))
     }
 
     /// The same head with an alias: beside the topic the first time, in place of it from then on. `None` if the
     /// topic gets no alias.
     #[inline]
     pub fn shorten<'h>(&mut self, head: &PublishHead<'h>) -> Option<PublishHead<'h>> {
-        if self.maximum == 0 { None } else { self.alias(head) }
+        if self.outbound_maximum == 0 { None } else { self.alias(head) }
     }
 
     fn alias<'h>(&mut self, head: &PublishHead<'h>) -> Option<PublishHead<'h>> {
-        if let Some(&alias) = self.known.get(head.topic) {
+        if let Some(&alias) = self.tables.outbound.get(head.topic) {
             return Some(PublishHead { topic: "", topic_alias: Some(alias), ..*head });
         }
-        let next = self.known.len() as u16 + 1;
-        if next > self.maximum || head.topic.len() > ALIASED_TOPIC_BYTES {
+        let next = self.tables.outbound.len() as u16 + 1;
+        if next > self.outbound_maximum || head.topic.len() > ALIASED_TOPIC_BYTES {
             return None;
         }
-        self.known.made().insert(head.topic.into(), next);
+        self.tables.made().outbound.insert(head.topic.into(), next);
         Some(PublishHead { topic_alias: Some(next), ..*head })
     }
 }
@@ -101,7 +103,7 @@ mod tests {
     fn the_first_topics_get_aliases_and_no_more_than_the_client_takes() {
         let mut connect = Connect::new(Version::V5, "c");
         connect.properties.topic_alias_maximum = Some(2);
-        let mut aliases = OutboundAliases::new(&connect);
+        let mut aliases = Aliases::new(&connect, 0);
         let mut shorten = |topic: &'static str| {
             let head = PublishHead {
                 dup: false,
@@ -125,7 +127,7 @@ mod tests {
 
     #[test]
     fn sets_reuses_replaces_and_refuses() {
-        let mut a = InboundAliases::new(2);
+        let mut a = Aliases::new(&Connect::new(Version::V5, "c"), 2);
         assert_eq!(&*a.resolve(2, "x").expect("set"), "x");
         assert_eq!(&*a.resolve(2, "").expect("known"), "x");
         assert_eq!(&*a.resolve(2, "y").expect("replaced"), "y");

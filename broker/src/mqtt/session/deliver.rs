@@ -68,7 +68,7 @@ impl Session {
     ) -> Delivery {
         let qos = message.qos.min(granted);
         let rough = message.size() + 5 * ids.len() + PUBLISH_OVERHEAD;
-        let tight = rough > self.window.max_packet;
+        let tight = rough > self.window.max_packet();
         if tight && self.too_large(message, &head(message, qos, retain, ids)) {
             return Delivery::Dropped(Dropped::TooLarge);
         }
@@ -117,7 +117,7 @@ impl Session {
     pub fn capacity(&self, out: &OutBuffer, qos: QoS, bytes: usize) -> Capacity {
         let window = &self.window;
         match qos {
-            _ if bytes.saturating_add(PUBLISH_OVERHEAD) > window.max_packet => Capacity::None,
+            _ if bytes.saturating_add(PUBLISH_OVERHEAD) > window.max_packet() => Capacity::None,
             QoS::AtMostOnce if out.len() < window.outbound_bytes => Capacity::Now,
             QoS::AtMostOnce => Capacity::None,
             _ if window.idle() && window.open(out) => Capacity::Now,
@@ -142,7 +142,7 @@ impl Session {
         tight: bool,
     ) -> Delivery {
         // Copying the head would stall the CPU on the stores that have just built it, which is costly in a fan-out.
-        let aliased = if tight { None } else { self.aliases_out.shorten(head) };
+        let aliased = if tight { None } else { self.aliases.shorten(head) };
         if message.write(out, self.version, aliased.as_ref().unwrap_or(head), self.gets_stamps) {
             Delivery::Written
         } else {
@@ -153,7 +153,7 @@ impl Session {
     /// Whether the packet exceeds the client's Maximum Packet Size.
     fn too_large(&self, message: &Message<'_>, head: &PublishHead<'_>) -> bool {
         let size = publish_len(self.version, head, message.properties_for(self.gets_stamps), message.payload.len());
-        size.is_ok_and(|size| size > self.window.max_packet)
+        size.is_ok_and(|size| size > self.window.max_packet())
     }
 
     /// Sends as much as the window has room for. To be called also when the socket took bytes. Drops messages that have
@@ -193,7 +193,7 @@ impl Session {
     /// delivered (MQTT-3.1.2-25).
     pub(super) fn outgrown(&self, kept: &Kept) -> bool {
         let rough = kept.message.size() + 5 * kept.ids.len() + PUBLISH_OVERHEAD;
-        if rough <= self.window.max_packet {
+        if rough <= self.window.max_packet() {
             return false;
         }
         let message = Message::of_kept(kept, kept.message.expiry);
@@ -210,7 +210,7 @@ impl Session {
     ) -> Result<(), Ending> {
         let mut message = Message::of_kept(kept, left);
         let head = PublishHead { dup, ..message.head(kept.qos, kept.retain, id, &kept.ids) };
-        match self.write(out, &mut message, &head, self.window.max_packet != usize::MAX) {
+        match self.write(out, &mut message, &head, self.window.max_packet() != usize::MAX) {
             Delivery::Dropped(_) => {
                 Err(Ending::with(ReasonCode::UNSPECIFIED_ERROR, "a queued message could not be encoded"))
             }

@@ -34,7 +34,7 @@ impl Session {
         // The payload length that `header` fits, if it may be used again.
         let mut header_is_for = None;
         for payload in payloads {
-            let tight = topic.len() + payload.len() + PUBLISH_OVERHEAD > self.window.max_packet;
+            let tight = topic.len() + payload.len() + PUBLISH_OVERHEAD > self.window.max_packet();
             if tight && self.outgrown_by(&plain, payload.len()) {
                 done.too_large += 1;
                 continue;
@@ -44,7 +44,7 @@ impl Session {
                 continue;
             }
             if header_is_for != Some(payload.len()) {
-                let head = if tight { plain } else { self.aliases_out.shorten(&plain).unwrap_or(plain) };
+                let head = if tight { plain } else { self.aliases.shorten(&plain).unwrap_or(plain) };
                 let sets_alias = head.topic_alias.is_some() && !head.topic.is_empty();
                 header.clear();
                 let size = encode_publish_header(&mut header, self.version, &head, Forwardable::EMPTY, payload.len());
@@ -64,7 +64,7 @@ impl Session {
 
     fn outgrown_by(&self, head: &PublishHead<'_>, payload: usize) -> bool {
         let size = publish_len(self.version, head, Forwardable::EMPTY, payload);
-        size.is_ok_and(|size| size > self.window.max_packet)
+        size.is_ok_and(|size| size > self.window.max_packet())
     }
 }
 

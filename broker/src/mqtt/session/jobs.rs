@@ -382,7 +382,7 @@ impl Session {
 
     /// Whether the client's Maximum Packet Size allows a message.
     pub fn takes_packet(&self, now: Moment, mut message: Message<'_>, ids: &[u32]) -> bool {
-        self.window.max_packet == usize::MAX || !self.outgrown(&message.keep(now, QoS::ExactlyOnce, false, ids))
+        self.window.max_packet() == usize::MAX || !self.outgrown(&message.keep(now, QoS::ExactlyOnce, false, ids))
     }
 
     /// Keeps `body` until the leader is told that the job is finished or given back.

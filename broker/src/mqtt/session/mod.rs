@@ -56,7 +56,7 @@ pub use share::Undelivered;
 pub use transient::{Tolerance, ask_for_reason_codes};
 pub use unsent::Unsent;
 
-use self::alias::{InboundAliases, OutboundAliases};
+use self::alias::Aliases;
 use self::keepalive::KeepAlive;
 use self::window::SendWindow;
 use crate::mqtt::codec::{Connect, Dialect, PacketId, ReasonCode, Version};
@@ -80,8 +80,7 @@ pub struct Session {
     is_strict: bool,
     /// Whether the client has exceeded the Receive Maximum, and is slowed down instead of disconnected.
     overruns: bool,
-    aliases: InboundAliases,
-    aliases_out: OutboundAliases,
+    aliases: Aliases,
     /// Packet identifiers of QoS 2 publishes whose PUBREL has not come.
     received: Rare<BTreeSet<PacketId>>,
     /// Packet identifiers of QoS 2 publishes that may or may not have been delivered, see [`Session::doubt`].
@@ -109,8 +108,7 @@ impl Session {
             receive_maximum: settings.receive_maximum,
             is_strict: settings.strict_receive_maximum,
             overruns: false,
-            aliases: InboundAliases::new(settings.topic_alias_maximum),
-            aliases_out: OutboundAliases::new(connect),
+            aliases: Aliases::new(connect, settings.topic_alias_maximum),
             received: Rare::default(),
             doubtful: Rare::default(),
             window: SendWindow::new(connect, settings),
@@ -138,7 +136,7 @@ impl Session {
 
     /// The largest packet that the client accepts, bytes.
     pub fn max_packet(&self) -> usize {
-        self.window.max_packet
+        self.window.max_packet()
     }
 
     /// A packet came in.

@@ -24,7 +24,7 @@ pub enum Incoming {
 impl Session {
     /// Bytes of the topic aliases that the client has set.
     pub fn alias_bytes(&self) -> usize {
-        self.aliases.bytes()
+        self.aliases.inbound_bytes()
     }
 
     /// Checks a PUBLISH against the receive window and resolves its topic alias. [`super::allow::publish`] must have

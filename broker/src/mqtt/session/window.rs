@@ -2,6 +2,7 @@
 //! §2.2.1, §4.9).
 
 use std::collections::VecDeque;
+use std::num::NonZeroU32;
 
 use rookery_shard::{QueueSize, SEND_WINDOW};
 
@@ -23,16 +24,16 @@ const MOVED_SLACK: QueueSize = QueueSize { messages: 1 << 16, bytes: 64 << 20 };
 #[derive(Debug)]
 pub(super) struct SendWindow {
     /// How many deliveries may be unfinished: the client's Receive Maximum, or less.
-    size: usize,
+    size: u16,
     /// Largest packet that the client accepts, bytes.
-    pub max_packet: usize,
+    max_packet: Option<NonZeroU32>,
     pub unacknowledged: Unacknowledged,
     next: PacketId,
     /// How many identifiers from `next` on are known to be free.
     clear: u16,
     pub queue: Rare<VecDeque<Kept>>,
     pub queued_bytes: usize,
-    queue_messages: usize,
+    queue_messages: u32,
     queue_bytes: usize,
     pub outbound_bytes: usize,
     /// Set if the session's queue is in its shard. The feed has the lower half of the identifiers. `queue`
@@ -44,14 +45,14 @@ impl SendWindow {
     pub fn new(connect: &Connect, settings: &Settings) -> Self {
         let theirs = connect.properties.receive_maximum.map_or(u16::MAX, |most| most.get());
         Self {
-            size: usize::from(theirs.min(settings.send_maximum).max(1)),
-            max_packet: connect.properties.maximum_packet_size.map_or(usize::MAX, |most| most.get() as usize),
+            size: theirs.min(settings.send_maximum).max(1),
+            max_packet: connect.properties.maximum_packet_size,
             unacknowledged: Unacknowledged::default(),
             next: PacketId::MIN,
             clear: 0,
             queue: Rare::default(),
             queued_bytes: 0,
-            queue_messages: settings.queue_messages,
+            queue_messages: u32::try_from(settings.queue_messages).unwrap_or(u32::MAX),
             queue_bytes: settings.queue_bytes,
             outbound_bytes: settings.outbound_bytes,
             feed: None,
@@ -60,12 +61,21 @@ impl SendWindow {
 
     /// How many deliveries may be unfinished.
     pub fn size(&self) -> usize {
-        self.size
+        self.size.into()
+    }
+
+    /// The largest packet that the client accepts, bytes; `usize::MAX` if it has set no limit.
+    pub fn max_packet(&self) -> usize {
+        self.max_packet.map_or(usize::MAX, |most| most.get() as usize)
+    }
+
+    fn queue_messages(&self) -> usize {
+        self.queue_messages as usize
     }
 
     /// Must be called before anything is sent.
     pub fn begin_feed(&mut self, feed: Feed) {
-        self.size = self.size.min(usize::from(u16::MAX / 2));
+        self.size = self.size.min(u16::MAX / 2);
         self.feed = Some(Box::new(feed));
     }
 
@@ -73,12 +83,12 @@ impl SendWindow {
     pub fn takes_codes(&self, codes: usize) -> bool {
         let body = size_of::<u16>() + 1 + codes;
         let length_bytes = (1..4).find(|bytes| body >> (7 * bytes) == 0).unwrap_or(4);
-        1 + length_bytes + body <= self.max_packet
+        1 + length_bytes + body <= self.max_packet()
     }
 
     /// Whether one more PUBLISH may be sent.
     pub fn open(&self, out: &OutBuffer) -> bool {
-        self.unacknowledged.len() < self.size && out.len() < self.outbound_bytes
+        self.unacknowledged.len() < self.size() && out.len() < self.outbound_bytes
     }
 
     /// Whether a new message may be sent at once: no older one waits.
@@ -88,18 +98,18 @@ impl SendWindow {
 
     /// Whether the queue has room for another message of this size.
     pub fn has_room(&self, bytes: usize) -> bool {
-        self.queue.len() < self.queue_messages && self.queued_bytes + bytes <= self.queue_bytes
+        self.queue.len() < self.queue_messages() && self.queued_bytes + bytes <= self.queue_bytes
     }
 
     /// The same for a message that [is moved](super::Message::is_moved).
     pub fn has_room_for_moved(&self, bytes: usize) -> bool {
-        self.queue.len() < self.queue_messages.saturating_add(MOVED_SLACK.messages as usize)
+        self.queue.len() < self.queue_messages().saturating_add(MOVED_SLACK.messages as usize)
             && self.queued_bytes + bytes <= self.queue_bytes.saturating_add(MOVED_SLACK.bytes as usize)
     }
 
     /// Whether the queue is at least half full.
     pub fn is_half_full(&self) -> bool {
-        self.queue.len() >= self.queue_messages.div_ceil(2) || self.queued_bytes >= self.queue_bytes.div_ceil(2)
+        self.queue.len() >= self.queue_messages().div_ceil(2) || self.queued_bytes >= self.queue_bytes.div_ceil(2)
     }
 
     /// Where the search for the next packet identifier begins. It changes with each delivery.

@@ -117,14 +117,37 @@ struct Known {
 /// The facts about a token that never change. Its key, its revocation and its times are checked at each use.
 #[derive(Debug)]
 pub(super) struct Signed {
-    pub(super) verified: Verified,
-    pub(super) not_before: Option<UnixMillis>,
+    broker: BrokerId,
+    client_id: ClientId,
+    /// See [`ClientIds::WithPrefix`].
+    prefix: Option<Arc<(String, TopicAcl)>>,
+    jti: Arc<str>,
+    kid: Kid,
+    pub(super) acl: Arc<Acl>,
+    not_before: UnixMillis,
+    /// [`NEVER`] if it does not expire.
+    expires: UnixMillis,
+}
+
+const NEVER: UnixMillis = UnixMillis(u64::MAX);
+
+impl Signed {
+    fn verified(&self) -> Verified {
+        Verified {
+            broker: self.broker,
+            client_id: self.client_id.clone(),
+            ids: self.prefix.clone().map_or(ClientIds::One, ClientIds::WithPrefix),
+            jti: self.jti.clone(),
+            principal: Principal::Token(self.kid.0.clone()),
+            expires: Some(self.expires).filter(|end| *end != NEVER),
+            acl: self.acl.clone(),
+        }
+    }
 }
 
 impl Entry for Arc<Signed> {
     fn bytes(&self) -> usize {
-        let Verified { client_id, jti, acl, .. } = &self.verified;
-        OVERHEAD + client_id.len() + jti.len() + acl.bytes()
+        OVERHEAD + self.client_id.len() + self.jti.len() + self.acl.bytes()
     }
 }
 
@@ -162,7 +185,7 @@ impl Verifier {
     fn recall(&self, state: &State, token: &str, hash: &[u8; 32]) -> Option<Arc<Signed>> {
         let signed = self.0.cache.lock().get(hash)?;
         let is_outdated =
-            state.broker(signed.verified.broker).is_none() && Self::claimed_broker(state, token.as_bytes()).is_some();
+            state.broker(signed.broker).is_none() && Self::claimed_broker(state, token.as_bytes()).is_some();
         (!is_outdated).then_some(signed)
     }
 
@@ -208,7 +231,7 @@ impl Verifier {
             return Some((found.grant.broker, found.client.clone()));
         }
         let signed = self.0.cache.lock().get(&hash)?;
-        Some((signed.verified.broker, signed.verified.client_id.clone()))
+        Some((signed.broker, signed.client_id.clone()))
     }
 
     /// The broker whose key a token names. Nothing is verified.
@@ -225,15 +248,15 @@ impl Verifier {
 
 /// Checks the broker, the time, the key and revocations, which differ from one use of a token to the next.
 fn still_good(signed: &Signed, state: &State, expected: Option<BrokerId>, now: UnixMillis) -> Result<Verified, Denied> {
-    let verified = &signed.verified;
-    if expected.is_some_and(|expected| expected != verified.broker) {
+    if expected.is_some_and(|expected| expected != signed.broker) {
         return Err(Denied::OtherBroker);
     }
-    if signed.not_before.is_some_and(|not_before| now < not_before) {
+    if now < signed.not_before {
         return Err(Denied::NotYetValid);
     }
+    let verified = signed.verified();
     verified.still_admitted(state, now)?;
-    Ok(verified.clone())
+    Ok(verified)
 }
 
 /// What a correctly signed token says about its client, even if the token is no longer admitted.
@@ -241,11 +264,11 @@ pub(super) fn identify(state: &State, token: &str) -> Result<Verified, Denied> {
     if token.len() > MAX_TOKEN_BYTES {
         return Err(Denied::TooLong(token.len()));
     }
-    check_signature(state, token).map(|signed| signed.verified)
+    check_signature(state, token).map(|signed| signed.verified())
 }
 
 /// Checks what never changes about a token: signature and claims.
-fn check_signature(state: &State, token: &str) -> Result<Signed, Denied> {
+pub(super) fn check_signature(state: &State, token: &str) -> Result<Signed, Denied> {
     provider::install();
     let malformed = |error: jsonwebtoken::errors::Error| Denied::Malformed(error.to_string());
     let header = jsonwebtoken::decode_header(token).map_err(malformed)?;
@@ -278,12 +301,16 @@ fn signed(broker: BrokerId, kid: Kid, claims: Claims) -> Result<Signed, Denied> 
     }
     let acl = claims.topic_acl.resolve(&claims.sub).map_err(|why| Denied::BadClaims(format!("topicAcl: {why}")))?;
     let millis = |seconds: u64| UnixMillis(seconds.saturating_mul(1000));
-    let (client_id, jti, expires) = (claims.sub.into(), claims.jti.into(), claims.exp.map(millis));
-    let ids =
-        claims.client_prefix.map_or(ClientIds::One, |prefix| ClientIds::WithPrefix((prefix, claims.topic_acl).into()));
-    let verified =
-        Verified { broker, client_id, ids, jti, principal: Principal::Token(kid.0), expires, acl: acl.into_shared() };
-    Ok(Signed { verified, not_before: claims.nbf.map(millis) })
+    Ok(Signed {
+        broker,
+        client_id: claims.sub.into(),
+        prefix: claims.client_prefix.map(|prefix| Arc::new((prefix, claims.topic_acl))),
+        jti: claims.jti.into(),
+        kid,
+        acl: acl.into_shared(),
+        not_before: millis(claims.nbf.unwrap_or(0)),
+        expires: claims.exp.map_or(NEVER, millis),
+    })
 }
 
 pub(super) fn sha256(bytes: &[u8]) -> [u8; 32] {

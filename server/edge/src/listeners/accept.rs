@@ -270,7 +270,7 @@ impl Listener {
         }
         let (from, server_name, is_default) = (caller.from, caller.names.chosen(), caller.names.is_default());
         Some(Mail::Adopt {
-            incoming: Box::new(incoming),
+            incoming,
             from,
             server_name,
             is_default,

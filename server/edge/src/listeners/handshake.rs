@@ -27,7 +27,7 @@ pub(super) struct Arrived {
 impl Arrived {
     /// A connection over plain TCP, which needs no handshake.
     pub fn tcp(socket: Movable) -> Self {
-        Self { incoming: Incoming::Tcp(socket), resumed: false }
+        Self { incoming: Incoming::Tcp(Box::new(socket)), resumed: false }
     }
 }
 
@@ -110,7 +110,7 @@ async fn route(stream: Stream, request: Request, charge: Charge, names: &mut Nam
         }
         Stream::Secure(stream) => {
             let resumed = resumed(&stream);
-            let (stream, server_name) = accept(*stream, answer, &charge).await?;
+            let (stream, server_name) = accept(stream, answer, &charge).await?;
             names.own = server_name;
             Arrived { incoming: Incoming::Wss(Box::new(stream)), resumed }
         }

@@ -101,11 +101,11 @@ impl Service {
 
 async fn connect(stream: &Stream, worker: Arc<Mailbox>, passed: Box<Passed>) {
     let (near, far) = tokio::io::duplex(FRAME_BYTES);
-    worker.post(Mail::AdoptPassed { incoming: Box::new(Incoming::Local(far)), passed });
+    worker.post(Mail::AdoptPassed { incoming: Incoming::Local(far), passed });
     // If the worker has just ended, the connection ends with its mailbox.
     drop(worker);
     stream.accept().await;
-    let socket = Socket::new(Box::new(Incoming::Local(near)));
+    let socket = Socket::new(Incoming::Local(near));
     let to_worker = async {
         socket.copy_from(stream, <[u8]>::len).await;
         socket.shut_down().await;

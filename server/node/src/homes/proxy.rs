@@ -81,7 +81,7 @@ impl Running {
                 Mail::AdoptPassed { incoming, passed } => self.adopt(incoming, passed),
                 Mail::AdoptLocal { stream, from, transport, admitted } => {
                     let passed = Passed { admitted: *admitted, from, transport, is_local: true, read: Bytes::new() };
-                    self.adopt(Box::new(Incoming::Local(stream)), Box::new(passed));
+                    self.adopt(Incoming::Local(stream), Box::new(passed));
                 }
                 Mail::Publish { publish, answer } => {
                     let program = (publish.broker, publish.client.clone(), publish.jti.clone());
@@ -101,7 +101,7 @@ impl Running {
         stop
     }
 
-    fn adopt(&mut self, incoming: Box<Incoming>, passed: Box<Passed>) {
+    fn adopt(&mut self, incoming: Incoming, passed: Box<Passed>) {
         self.last += 1;
         let (number, tunnels, (end, ended)) = (self.last, self.tunnels.clone(), oneshot::channel());
         self.ends.insert(number, end);

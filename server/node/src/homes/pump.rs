@@ -23,7 +23,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// A socket that one task reads and writes at the same time.
 pub(super) struct Socket {
-    incoming: Mutex<Box<Incoming>>,
+    incoming: Mutex<Incoming>,
     output: Mutex<Output>,
 }
 
@@ -46,11 +46,11 @@ pub(super) fn whole_packets(bytes: &[u8]) -> usize {
 }
 
 impl Socket {
-    pub fn new(incoming: Box<Incoming>) -> Self {
+    pub fn new(incoming: Incoming) -> Self {
         Self { incoming: Mutex::new(incoming), output: Mutex::default() }
     }
 
-    pub fn into_incoming(self) -> Box<Incoming> {
+    pub fn into_incoming(self) -> Incoming {
         self.incoming.into_inner()
     }
 
@@ -84,7 +84,7 @@ impl Socket {
     async fn closed_by_worker(&self) {
         loop {
             sleep(LOOK_EVERY).await;
-            if let Incoming::Local(pipe) = &mut **self.incoming.lock()
+            if let Incoming::Local(pipe) = &mut *self.incoming.lock()
                 && matches!(pipe.write(&[]).now_or_never(), Some(Err(_)))
             {
                 return;

@@ -276,7 +276,7 @@ impl Services for NodeServices {
         self.admission.note_refusal(refusal.into());
     }
 
-    fn pass(&self, incoming: Box<Incoming>, passed: Box<Passed>) {
+    fn pass(&self, incoming: Incoming, passed: Box<Passed>) {
         let Some(cells) = self.cells.upgrade() else { return };
         let broker = passed.admitted.broker;
         let own = cells.worker(broker, &passed.admitted.client).filter(|_| !self.metadata.view().is_paused(broker));

@@ -6,7 +6,7 @@ use rookery_base::topics::Acl;
 
 use super::*;
 use crate::auth::cache::{Cache, Entry as _};
-use crate::auth::jwt::Signed;
+use crate::auth::jwt::{Signed, check_signature};
 
 fn recognise(world: &World, expected: Option<BrokerId>, token: &str, now: UnixMillis) -> Option<Verified> {
     world.verifier.recognise(&world.state, expected, token, now, || false)
@@ -82,8 +82,7 @@ fn hash(n: usize) -> [u8; 32] {
 #[test]
 fn the_memory_of_tokens_is_bounded_by_their_number() {
     let world = World::new();
-    let verified = world.verify(None, &world.one(A, None).token).unwrap();
-    let signed = Arc::new(Signed { verified, not_before: None });
+    let signed = Arc::new(check_signature(&world.state, &world.one(A, None).token).unwrap());
     let mut cache = Cache::default();
     for n in 0..5 * Arc::<Signed>::GENERATION {
         cache.insert(hash(n), signed.clone());
@@ -97,9 +96,9 @@ fn the_memory_of_tokens_is_bounded_by_their_number() {
 fn the_memory_of_tokens_is_bounded_by_their_bytes() {
     let world = World::new();
     let filters: Vec<String> = (0..64).map(|n| format!("{n}/{}", "x".repeat(60_000))).collect();
-    let acl = Arc::new(Acl::new(&filters, &[], "c").unwrap());
-    let verified = Verified { acl, ..world.verify(None, &world.one(A, None).token).unwrap() };
-    let signed = Arc::new(Signed { verified, not_before: None });
+    let mut signed = check_signature(&world.state, &world.one(A, None).token).unwrap();
+    signed.acl = Arc::new(Acl::new(&filters, &[], "c").unwrap());
+    let signed = Arc::new(signed);
     let mut cache = Cache::default();
     for n in 0..20 {
         cache.insert(hash(n), signed.clone());

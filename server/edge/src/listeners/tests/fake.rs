@@ -221,7 +221,7 @@ impl View for Fake {
 }
 
 impl Services for Fake {
-    fn pass(&self, _: Box<rookery_broker::transport::Incoming>, _: Box<rookery_broker::core::Passed>) {}
+    fn pass(&self, _: rookery_broker::transport::Incoming, _: Box<rookery_broker::core::Passed>) {}
 
     fn feeds(&self) -> Option<&dyn rookery_shard::worker_api::FeedPort> {
         None

@@ -42,7 +42,7 @@ enum Server {
 pub(super) async fn serve(
     tunnels: &Tunnels,
     held: &HeldConnections,
-    mut incoming: Box<Incoming>,
+    mut incoming: Incoming,
     passed: Box<Passed>,
     mut ended: oneshot::Receiver<Ending>,
 ) {

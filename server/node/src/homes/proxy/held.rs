@@ -98,7 +98,7 @@ mod tests {
             let (mut client, server) = tokio::io::duplex(64);
             client.write_all(sent).await.unwrap();
             drop(client);
-            let (socket, mut read) = (Socket::new(Box::new(Incoming::Local(server))), Bytes::new());
+            let (socket, mut read) = (Socket::new(Incoming::Local(server)), Bytes::new());
             assert_eq!(listen(&socket, &mut read, Budgets::unlimited().of(Payer::Cluster).hold()).await, ending);
             assert_eq!(read, sent);
         }
