@@ -20,6 +20,7 @@ pub mod priority;
 pub mod quota;
 pub mod rate;
 pub mod rng;
+pub mod shrink;
 pub mod slots;
 pub mod small_map;
 pub mod text;

@@ -50,6 +50,11 @@ impl Accountant {
         Self { most, of_node: Arc::default(), books: Mutex::default(), bodies: Bodies::new(most) }
     }
 
+    /// The bytes that all workers together may take for their caches of matches, beside the buffers.
+    pub fn cache_bytes(&self) -> usize {
+        self.most / 4
+    }
+
     /// An empty accountant for other workers of the same node. Both count towards one limit.
     #[must_use]
     pub fn sibling(&self) -> Self {

@@ -10,13 +10,13 @@ pub mod measured;
 pub mod migrate;
 pub mod mqtt;
 pub mod pings;
+pub mod pipe;
 mod quota;
 mod rare;
 mod retained;
 mod seats;
 mod serve;
 mod services;
-mod shrink;
 #[doc(hidden)]
 pub mod testing;
 pub mod tls;

@@ -18,9 +18,9 @@ use rookery_shard::worker_api::{
     ClientKey, ClientScan, ClientsAsked, ClientsFound, ClusterEvent, InterestChange, Run, TapWanted, Tapped, WorkerPort,
 };
 use rookery_storage::retained::Page;
-use tokio::io::DuplexStream;
 
 use super::core::{Admitted, ConnKey, ConnectQueues, Logged, Passed, ProgramPublish, Settings, Transport, Verdict};
+use super::pipe::Pipe;
 use super::transport::Incoming;
 use super::worker::Turns;
 use crate::core::Addressees;
@@ -60,7 +60,7 @@ pub enum Mail {
     },
     /// A new connection from inside the node, for a client that is `admitted` already. `from` and `transport` are those of
     /// the real client.
-    AdoptLocal { stream: DuplexStream, from: SocketAddr, transport: Transport, admitted: Box<Admitted> },
+    AdoptLocal { stream: Pipe, from: SocketAddr, transport: Transport, admitted: Box<Admitted> },
     /// An authenticated connection, handed over by another worker or by the proxy of another node.
     AdoptPassed { incoming: Incoming, passed: Box<Passed> },
     /// A token was checked.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Deref;
 
-use crate::shrink::Shrink;
+use rookery_base::shrink::Shrink;
 
 /// A collection that takes 8 bytes until something is added to it.
 #[derive(Debug, Default)]

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rustix::net::sockopt;
-use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_tungstenite::tungstenite::error::ProtocolError;
 use tokio_tungstenite::tungstenite::protocol::CloseFrame;
@@ -22,6 +22,7 @@ use tokio_tungstenite::tungstenite::{self, Message};
 use super::budgets::{Charge, NoMemory};
 use super::core::OutBuffer;
 use super::measured::UNMASKED;
+use super::pipe::Pipe;
 use super::tls::TlsStream;
 use super::websocket::WebSocket;
 use super::{Seat, Source, pings};
@@ -181,7 +182,7 @@ pub enum Incoming<S = Movable> {
     /// WebSocket messages over TLS. The allocator rounds two boxes up less than it would one.
     Wss(Box<WebSocket<Box<TlsStream<S>>>>),
     /// Bytes from a client inside the node.
-    Local(DuplexStream),
+    Local(Pipe),
 }
 
 /// The result of a read.

@@ -409,6 +409,7 @@ async fn run(config: WorkerConfig, stats: Arc<Mutex<(Stats, usize)>>, made: Mome
     let mut core = Core::new(config.id, config.incarnation, config.seed, config.sharding.clone());
     core.share_quota(config.services.quota());
     core.share_budget(Arc::new(WorkerBudget::new(config.services.budgets().clone())));
+    core.limit_caches(config.accountant.cache_bytes() / config.mailboxes.len());
     core.share_bodies(Arc::new(config.accountant.bodies.clone()));
     if let Some(bulletin) = config.services.bulletin() {
         core.publish_figures(bulletin);

@@ -15,16 +15,18 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
+use rookery_broker::budgets::{Budgets, Payer};
 use rookery_broker::core::Transport;
 use rookery_broker::mqtt::codec::{
     Connect, Disconnect, MessageProperties, Packet, PacketId, Publish, QoS, ReasonCode, Subscribe, SubscribeFilter,
     Version, Will, encode,
 };
 use rookery_broker::mqtt::session::ask_for_reason_codes;
+use rookery_broker::pipe::Pipe;
 use rookery_broker::transport::Incoming;
 use rookery_broker::{Mail, Services};
 use rookery_check::history::{Conn, End, Event, Message, Node};
-use tokio::io::{AsyncWrite, DuplexStream};
+use tokio::io::AsyncWrite;
 
 use crate::operator::{BROKER, NAMESPACE};
 use crate::world::World;
@@ -95,7 +97,7 @@ pub struct Connection {
     version: Version,
     unparsed: BytesMut,
     subscribing: BTreeMap<PacketId, String>,
-    socket: Option<DuplexStream>,
+    socket: Option<Pipe>,
     /// The node's incarnation that has the connection, unless the node passes it on.
     services: Option<Arc<dyn Services>>,
     waiters: Vec<Waker>,
@@ -232,13 +234,13 @@ impl World {
     }
 
     /// Hands a new connection to a worker, as a listener does.
-    fn dial(&self, node: Node, terms: Terms) -> Option<DuplexStream> {
+    fn dial(&self, node: Node, terms: Terms) -> Option<Pipe> {
         let machine = self.machine(node);
         let accepting = Some((machine.administration()?.accepting)()).filter(|all| !all.is_empty())?;
         let mut workers = machine.workers();
         workers.retain(|worker| accepting.iter().any(|it| Arc::ptr_eq(it, &worker.mailbox)));
         let worker = terms.worker.map_or_else(|| self.rng().pick(&workers), |worker| workers[worker].clone());
-        let (own, served) = tokio::io::duplex(SOCKET_BYTES);
+        let (own, served) = Pipe::pair(SOCKET_BYTES, &Budgets::unlimited().of(Payer::Cluster));
         let (incoming, from) = (Incoming::Local(served), ([192, 0, 2, 1], 1).into());
         worker.mailbox.post(Mail::Adopt {
             incoming,

@@ -46,6 +46,9 @@ impl Unacknowledged {
             self.bytes -= frame.len();
             self.acknowledged += 1;
         }
+        if self.frames.capacity() > 4 * self.frames.len() {
+            self.frames.shrink_to(2 * self.frames.len());
+        }
     }
 
     /// Whether the next message must wait.

@@ -126,6 +126,12 @@ impl Charge {
         self.0.budgets.shares.lock().can_spare(payer, bytes)
     }
 
+    /// Whether the payer has room for `bytes` more, and then still has half of its share. For buffers that only add speed.
+    pub fn has_plenty(&self, bytes: usize) -> bool {
+        let Budget::Share(payer) = self.0.state.lock().budget else { return false };
+        self.0.budgets.shares.lock().has_plenty(payer, bytes)
+    }
+
     /// Counts bytes that were read before a credential. They count twice, because buffers grow by doubling.
     ///
     /// # Errors
@@ -193,6 +199,11 @@ impl Hold {
     /// As for [`Hold::resize`].
     pub fn grow_to(&mut self, bytes: usize) -> Result<(), NoMemory> {
         self.resize(self.bytes.max(bytes))
+    }
+
+    /// How much it holds.
+    pub fn bytes(&self) -> usize {
+        self.bytes
     }
 
     /// The connection's charge.

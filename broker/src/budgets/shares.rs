@@ -80,6 +80,11 @@ impl Shares {
         self.has_room(payer, more + self.of(payer).1 / 7)
     }
 
+    /// See [`Charge::has_plenty`](super::Charge::has_plenty).
+    pub fn has_plenty(&self, payer: Payer, more: usize) -> bool {
+        self.has_room(payer, 2 * more + self.of(payer).1)
+    }
+
     /// Whether `payer` may store `more` bytes in shards.
     pub fn has_room_to_store(&self, payer: Payer, more: usize) -> bool {
         let left_free = (self.ledger.must_leave(&self.of(payer).0) as usize + more) / STORED_PER_FREE;

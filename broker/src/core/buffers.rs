@@ -25,6 +25,11 @@ impl Core {
         self.tenants.share_budget(budget);
     }
 
+    /// Each tick trims the caches of matches to at most so many bytes.
+    pub fn limit_caches(&mut self, bytes: usize) {
+        self.tenants.limit_remembered(bytes);
+    }
+
     /// Holds large bodies together with the node's other workers.
     pub fn share_bodies(&mut self, pool: Arc<dyn BodyPool>) {
         self.overdrafts = Overdrafts::new(&*pool);

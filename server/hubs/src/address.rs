@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use rookery_base::consensus::BoxFuture;
 use rookery_base::ids::{BrokerId, ClientId, SessionName};
+use rookery_base::shrink::Shrink;
 use rookery_broker::core::{Addressees, PAUSED};
 use rookery_broker::mqtt::codec::ReasonCode;
 use rookery_broker::{Mail, Mailbox};
@@ -134,6 +135,7 @@ impl OwnMessages {
             let Some(qos) = self.waiting.front().map(|packet| qos_of(packet)) else { return Poll::Ready(None) };
             let count = self.waiting.iter().take_while(|packet| qos_of(packet) == qos).count();
             let packets = Vec::from_iter(self.waiting.drain(..count));
+            self.waiting.shrink();
             self.bytes -= packets.iter().map(Bytes::len).sum::<usize>();
             let to = match member.claim.filter(|_| qos > 0) {
                 Some(claim) => Addressees::Sessions(vec![claim.session]),

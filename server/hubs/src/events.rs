@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use rookery_base::consensus::BoxFuture;
+use rookery_base::shrink::Shrink;
 use rookery_shard::Edit;
 use rookery_webpubsub::events::{Event, Source};
 
@@ -62,6 +63,7 @@ impl Line {
     fn poll_next(&mut self, cx: &mut Context<'_>, of: &Arc<Sender>) -> Poll<Option<Answer>> {
         if self.sending.is_none() {
             self.sending = self.queue.pop_front().map(|event| Box::pin(of.clone().send(event)) as _);
+            self.queue.shrink();
         }
         let Some(sending) = &mut self.sending else { return Poll::Ready(None) };
         let answer = ready!(sending.as_mut().poll(cx));

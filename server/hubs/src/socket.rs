@@ -13,6 +13,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
+use rookery_base::shrink::Shrink;
 use rookery_base::text::prefix;
 use rookery_broker::budgets::{Charge, NoMemory};
 use rookery_broker::measured::{KEPT_BYTES, Measured, UNMASKED};
@@ -151,6 +152,7 @@ impl Socket {
                 self.unflushed = false;
             }
             if self.queue.is_empty() && self.packets.is_empty() {
+                self.queue.shrink();
                 return Poll::Ready(Ok(()));
             }
             stream.reserve(self.queued.min(WRITE_BYTES));

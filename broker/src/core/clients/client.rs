@@ -7,6 +7,7 @@ use std::sync::Arc;
 use rookery_base::clock::Moment;
 use rookery_base::ids::{BrokerId, ClientId, Epoch, Nonce, SessionId, SessionName};
 use rookery_base::limits::PUBLISH_TIMEOUT;
+use rookery_base::shrink::Shrink;
 use rookery_base::small_map::SmallMap;
 use rookery_base::text::prefix;
 use rookery_shard::worker_api::Retained;
@@ -21,7 +22,6 @@ use crate::mqtt::codec::QoS;
 use crate::mqtt::session::stamp::Stamp;
 use crate::mqtt::session::{Owed, Rates, Session, Settings};
 use crate::rare::{Empty, Rare};
-use crate::shrink::Shrink;
 
 /// How a message goes to other workers, nodes or shards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

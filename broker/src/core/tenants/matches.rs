@@ -36,13 +36,12 @@ impl Matches {
 
     /// Approximate size, bytes.
     pub(super) fn bytes(&self) -> usize {
-        size_of_val(&*self.receivers)
-            + size_of_val(&*self.routes)
-            + size_of_val(&*self.shards)
-            + size_of_val(&*self.named)
-            + size_of_val(&*self.fanouts)
-            + size_of_val(&*self.full_queues)
-            + size_of_val(&*self.groups)
+        let routes = [&self.routes, &self.shards, &self.named, &self.fanouts, &self.full_queues];
+        size_of::<Self>()
+            + self.receivers.capacity() * size_of::<Receiver>()
+            + self.receivers.iter().map(|it| it.ids.capacity() * size_of::<u32>()).sum::<usize>()
+            + routes.map(Vec::capacity).iter().sum::<usize>() * size_of::<RouteIndex>()
+            + self.groups.capacity() * size_of::<GroupId>()
     }
 }
 

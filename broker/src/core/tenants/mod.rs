@@ -72,6 +72,8 @@ pub struct Tenants {
     redelivering: BTreeSet<TenantIndex>,
     quota: Box<dyn Quota>,
     budget: Option<Arc<dyn MemoryBudget>>,
+    /// At most [`REMEMBERED_BYTES`].
+    most_remembered_bytes: usize,
     /// Whether the disk of any node with this worker's shards is at its reserve. The budget is common to all homes.
     is_any_disk_full: bool,
 }
@@ -104,6 +106,7 @@ impl Tenants {
             redelivering: BTreeSet::new(),
             quota: Box::new(Tally::default()),
             budget: None,
+            most_remembered_bytes: REMEMBERED_BYTES,
             is_any_disk_full: false,
         }
     }
@@ -250,12 +253,17 @@ impl Tenants {
         self.trim_remembered();
     }
 
-    /// Empties the largest caches of matches until all of them fit into [`REMEMBERED_BYTES`].
+    /// Lowers the limit for all caches of matches together.
+    pub fn limit_remembered(&mut self, bytes: usize) {
+        self.most_remembered_bytes = bytes.min(REMEMBERED_BYTES);
+    }
+
+    /// Empties the largest caches of matches until all of them fit into their limit.
     fn trim_remembered(&mut self) {
-        while self.table.iter().map(|(_, tenant)| tenant.remembered_bytes()).sum::<usize>() > REMEMBERED_BYTES
+        while self.table.iter().map(|(_, tenant)| tenant.remembered_bytes()).sum::<usize>() > self.most_remembered_bytes
             && let Some((_, largest)) = self.table.iter_mut().max_by_key(|(_, tenant)| tenant.remembered_bytes())
         {
-            largest.free_matches();
+            largest.forget_matches();
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use rookery_base::shrink::Shrink;
 use rookery_base::topics::ShareStrategy;
 
 use crate::mqtt::session::Undelivered;
@@ -40,6 +41,7 @@ impl Redelivery {
 
     pub fn pop(&mut self) -> Option<(ShareStrategy, Undelivered)> {
         let (strategy, message) = self.waiting.pop_front()?;
+        self.waiting.shrink();
         self.bytes -= message.size();
         Some((strategy, message))
     }

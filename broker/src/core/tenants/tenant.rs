@@ -34,6 +34,8 @@ const REMEMBERED_TOPICS: usize = 16_384;
 /// Approximate size of the cache, bytes. Without this limit, a client could fill the memory with topics of 64 KiB, or
 /// with topics that match very many subscribers.
 const REMEMBERED_BYTES: usize = 16 << 20;
+/// What a cached topic takes besides its text and its matches, bytes: its slot in a half-empty table, and their counts.
+const REMEMBERED_OVERHEAD: usize = 80;
 /// Larger matches are not cached: delivering to so many receivers costs more than finding them.
 const REMEMBERED_MATCH_BYTES: usize = 1 << 20;
 /// Comparing a topic with so many bytes of exceptions counts as one step of a look-up.
@@ -165,7 +167,7 @@ impl Tenant {
             return known.clone();
         }
         let found = Arc::new(self.find(topic));
-        let bytes = topic.len() + found.bytes();
+        let bytes = REMEMBERED_OVERHEAD + topic.len() + found.bytes();
         if bytes > REMEMBERED_MATCH_BYTES {
             return found;
         }
@@ -177,8 +179,9 @@ impl Tenant {
         found
     }
 
-    fn forget_matches(&mut self) {
+    pub(super) fn forget_matches(&mut self) {
         self.remembered.clear();
+        self.remembered.shrink_to_fit();
         self.remembered_bytes = 0;
     }
 

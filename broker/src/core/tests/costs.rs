@@ -104,6 +104,22 @@ fn a_client_that_connects_and_subscribes() {
 }
 
 #[test]
+fn cached_matches_stay_within_their_limit() {
+    const LIMIT: usize = 1 << 20;
+    let mut w = World::new();
+    w.core.limit_caches(LIMIT);
+    let publishers = Vec::from_iter((0..20).map(|n| w.connect_to(BrokerId(n), Version::V5, "p").0));
+    let counted = measure(|| {
+        for conn in &publishers {
+            (0..TIMES).for_each(|n| _ = w.publish(*conn, &format!("devices/{n}/state"), None));
+        }
+        w.step(Input::Tick);
+    });
+    let kept = counted.bytes_current as usize;
+    assert!((LIMIT / 2..=LIMIT).contains(&kept), "{kept} bytes");
+}
+
+#[test]
 fn the_stream_of_a_tls_client() {
     let bytes = size_of::<TlsStream<Movable>>();
     assert!(bytes <= 1280, "it has {bytes} bytes, and the allocator's next size is 1,536");

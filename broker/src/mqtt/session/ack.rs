@@ -4,10 +4,10 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use rookery_base::clock::Moment;
+use rookery_base::shrink::Shrink;
 
 use crate::mqtt::codec::{PacketId, QoS, ReasonCode};
 use crate::rare::Rare;
-use crate::shrink::Shrink;
 
 #[derive(Debug)]
 struct Pending {

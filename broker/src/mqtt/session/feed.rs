@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use rookery_base::clock::{Moment, UnixMillis};
 use rookery_base::ids::{GroupId, SessionId};
+use rookery_base::shrink::Shrink;
 use rookery_shard::worker_api::{FeedOrder, OpenPublishes, QueueState};
 use rookery_shard::{Progress, SEND_WINDOW, SERVED_SLACK, Stop};
 use rookery_storage::messages::Positions;
@@ -21,7 +22,6 @@ use super::message::Kept;
 use super::unacknowledged::{Stage, Unacknowledged};
 use super::{Handshakes, StoredCopies};
 use crate::mqtt::codec::{PacketId, QoS};
-use crate::shrink::Shrink;
 
 /// Most steps in a report, so that it fits into a command even if no two positions are adjacent. So many steps do not wait
 /// for the timed report, and neither do messages with [`Credit::report_bytes`].

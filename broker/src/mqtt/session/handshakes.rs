@@ -6,12 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rookery_base::ids::GroupId;
+use rookery_base::shrink::Shrink;
 use rookery_shard::worker_api::{Holder, OpenPublishes};
 use rookery_storage::messages::Positions;
 
 use super::{PendingAcks, Session};
 use crate::mqtt::codec::PacketId;
-use crate::shrink::Shrink;
 
 /// Most ranges of identifiers that a report names, so that it fits into a command.
 const REPORTED_RANGES: usize = 1000;

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rookery_base::clock::Moment;
 use rookery_base::ids::GroupId;
+use rookery_base::shrink::Shrink;
 use rookery_base::topics::Partition;
 use rookery_shard::Failure;
 use rookery_shard::worker_api::{ConsumerOrder, Job, JobCredit, JobId, JobTerms};
@@ -22,7 +23,6 @@ use super::unacknowledged::{Source, Unacknowledged};
 use super::{Dropped, Ending, Message, OutBuffer, Session};
 use crate::mqtt::codec::{Forwardable, QoS, ReasonCode};
 use crate::rare::Empty;
-use crate::shrink::Shrink;
 
 /// The user property that has the partition of a replayed message.
 const PARTITION: &str = "rookery-partition";

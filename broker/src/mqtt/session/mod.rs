@@ -51,6 +51,7 @@ pub use publish::Incoming;
 pub use rate::Rates;
 pub use reason::Ending;
 use rookery_base::clock::Moment;
+use rookery_base::shrink::Shrink;
 pub use settings::{Ceilings, HookTopics, Settings, UserNameRule, WillPolicy};
 pub use share::Undelivered;
 pub use transient::{Tolerance, ask_for_reason_codes};
@@ -61,7 +62,6 @@ use self::keepalive::KeepAlive;
 use self::window::SendWindow;
 use crate::mqtt::codec::{Connect, Dialect, PacketId, ReasonCode, Version};
 use crate::rare::Rare;
-use crate::shrink::Shrink;
 
 /// The state of one admitted client.
 #[derive(Debug)]

@@ -6,11 +6,12 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use rookery_base::shrink::Shrink;
+
 use super::jobs::SentJob;
 use super::message::{Kept, Stored};
 use crate::mqtt::codec::{PacketId, QoS};
 use crate::rare::Rare;
-use crate::shrink::Shrink;
 
 /// The stage of a delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 use std::num::NonZeroU32;
 
+use rookery_base::shrink::Shrink;
 use rookery_shard::{QueueSize, SEND_WINDOW};
 
 use super::feed::{Feed, is_of_feed};
@@ -12,7 +13,6 @@ use super::unacknowledged::{Source, Stage, Unacknowledged};
 use super::{OutBuffer, Settings};
 use crate::mqtt::codec::{Connect, PacketId, QoS};
 use crate::rare::Rare;
-use crate::shrink::Shrink;
 
 /// The first identifier that no [`Feed`] uses.
 const FIRST_BESIDE_FEED: PacketId = PacketId::MIN.saturating_add(SEND_WINDOW as u16);

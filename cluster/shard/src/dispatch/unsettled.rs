@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use rookery_base::ids::QueueId;
+use rookery_base::shrink::Shrink;
 
 use super::MemberKey;
 use crate::worker_api::{JobCredit, JobId};
@@ -57,13 +58,16 @@ impl Unsettled {
 
     /// Takes as much as fits into one settlement.
     pub fn take_some(&mut self) -> Self {
-        Self {
+        let taken = Self {
             finished: self.finished.drain(..self.finished.len().min(AT_ONCE)).collect(),
             withdrawn: std::mem::take(&mut self.withdrawn),
             assigning: self.assigning.drain(..self.assigning.len().min(AT_ONCE)).collect(),
             attempts: std::iter::from_fn(|| self.attempts.pop_first()).take(AT_ONCE).collect(),
             exhausted: std::mem::take(&mut self.exhausted),
-        }
+        };
+        self.finished.shrink();
+        self.assigning.shrink();
+        taken
     }
 
     /// Its size in a command, in units of about 16 bytes.

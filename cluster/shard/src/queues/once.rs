@@ -44,8 +44,9 @@ impl Seen {
             Once::Will(shard, epoch) => {
                 let last = wills.entry(shard).or_default();
                 let is_new = !last.contains(&epoch);
+                // Making room first keeps the capacity from doubling.
+                last.drain(..(last.len() + usize::from(is_new)).saturating_sub(WILLS));
                 last.extend(is_new.then_some(epoch));
-                last.drain(..last.len().saturating_sub(WILLS));
                 is_new
             }
             Once::Event(shard, number) => {

@@ -73,6 +73,8 @@ impl Duplex {
             output.advance(written);
             self.silence.wrote(written);
         }
+        // No budget counts the buffers, so they are not kept.
+        *output = BytesMut::new();
         stream.as_mut().poll_flush(cx).map_err(ClientError::lost)
     }
 
@@ -114,7 +116,11 @@ impl Duplex {
                 return Poll::Ready(Ok(Frame { first_byte: frame.first_byte, body: bytes, is_cut: false }));
             }
             input.reserve(READ_BYTES);
-            match ready!(pin!(stream.read_buf(input)).poll(cx)).map_err(ClientError::lost)? {
+            let read = pin!(stream.read_buf(input)).poll(cx);
+            if input.is_empty() {
+                *input = BytesMut::new();
+            }
+            match ready!(read).map_err(ClientError::lost)? {
                 0 => return Poll::Ready(Err(ClientError::Closed)),
                 _ => self.silence.heard(),
             }

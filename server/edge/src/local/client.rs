@@ -8,15 +8,16 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf as _, BytesMut};
-use rookery_broker::budgets::{Charge, Hold, NoMemory};
+use rookery_broker::budgets::{Charge, FREE_BYTES, Hold, NoMemory};
 use rookery_broker::core::{Admitted, Transport};
 use rookery_broker::measured::KEPT_BYTES;
 use rookery_broker::mqtt::codec::{
     Connack, Connect, DecodeError, Disconnect, EncodeError, MAX_PACKET, Packet, ReasonCode, Sender, Version, decode,
     encode, packet_len, split,
 };
+use rookery_broker::pipe::Pipe;
 use rookery_broker::{Mail, Mailbox};
-use tokio::io::{AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, DuplexStream};
+use tokio::io::{AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::time::{Sleep, sleep, timeout};
 
 use super::{Local, Refused};
@@ -26,8 +27,8 @@ use super::{Local, Refused};
 const PATIENCE: Duration = Duration::from_secs(10);
 /// Bytes that may be on their way in each direction. As many may wait for the worker before the client is full.
 const PIPE_BYTES: usize = 64 << 10;
-/// Size of the first read. A quiet connection keeps no larger buffer.
-const READ_BYTES: usize = 512;
+/// Size of the smallest read. A quiet connection keeps no larger buffer.
+const READ_BYTES: usize = 256;
 /// How often a client looks whether its broker has memory for a large packet, and how many times before it gives up.
 const MEMORY_EVERY: Duration = Duration::from_millis(100);
 const MEMORY_TRIES: u32 = 100;
@@ -41,12 +42,14 @@ pub struct Client {
     /// The largest size of `output` since it was last empty.
     backlog_bytes: usize,
     input: BytesMut,
-    /// The memory for a packet that is larger than the pipe, and its size while it is in `input`.
+    /// The memory of `input`, apart from a large packet. Its capacity omits what was taken.
+    input_hold: Hold,
+    /// The memory for a packet above [`FREE_BYTES`], and its size while it is in `input`.
     hold: Hold,
     large_packet: Option<usize>,
     /// While such a packet waits for memory: the tries so far, and the pause until the next one.
     memory_wait: Option<(u32, Pin<Box<Sleep>>)>,
-    stream: DuplexStream,
+    stream: Pipe,
     is_closed: bool,
 }
 
@@ -56,8 +59,9 @@ impl Local {
         &self,
         by: Admitted,
         (from, transport): (SocketAddr, Transport),
-    ) -> Result<(Arc<Mailbox>, DuplexStream), Refused> {
-        let (worker, (near, far)) = (self.worker(by.broker, &by.client)?, tokio::io::duplex(PIPE_BYTES));
+        charge: &Charge,
+    ) -> Result<(Arc<Mailbox>, Pipe), Refused> {
+        let (worker, (near, far)) = (self.worker(by.broker, &by.client)?, Pipe::pair(PIPE_BYTES, charge));
         worker.post(Mail::AdoptLocal { stream: far, from, transport, admitted: Box::new(by) });
         Ok((worker, near))
     }
@@ -78,7 +82,7 @@ impl Local {
     ) -> Result<(Client, Connack), Refused> {
         self.0.node.after_pause(by.broker).await?;
         let charge = self.0.node.charge(by.broker);
-        let (worker, stream) = self.open(by, from)?;
+        let (worker, stream) = self.open(by, from, &charge)?;
         let mut client = Client::new(worker, stream, &charge);
         let connect = Connect { version: Version::V5, user_name: None, password: None, ..connect };
         let sent = client.send(&Packet::Connect(Box::new(connect)));
@@ -94,12 +98,13 @@ impl Local {
 }
 
 impl Client {
-    fn new(worker: Arc<Mailbox>, stream: DuplexStream, charge: &Charge) -> Self {
+    fn new(worker: Arc<Mailbox>, stream: Pipe, charge: &Charge) -> Self {
         Self {
             worker,
             output: BytesMut::new(),
             backlog_bytes: 0,
             input: BytesMut::new(),
+            input_hold: charge.hold(),
             hold: charge.hold(),
             large_packet: None,
             memory_wait: None,
@@ -151,13 +156,22 @@ impl Client {
             return Poll::Ready(false);
         }
         let missing = self.large_packet.map(|bytes| bytes.saturating_sub(self.input.len()).max(1));
-        self.input.reserve(missing.unwrap_or(READ_BYTES.max(self.input.len())));
-        let spare = self.input.capacity() - self.input.len();
-        let read = ready!(pin!(self.stream.read_buf(&mut self.input)).poll(cx)).unwrap_or(0);
-        if read == spare && missing.is_none() {
-            self.input.reserve((2 * spare).min(PIPE_BYTES));
+        match missing {
+            Some(bytes) => self.input.reserve(bytes),
+            None => self.fit_input(self.input.len() + self.stream.readable().clamp(READ_BYTES, PIPE_BYTES)),
         }
+        let read = ready!(pin!(self.stream.read_buf(&mut self.input)).poll(cx)).unwrap_or(0);
         Poll::Ready(read > 0)
+    }
+
+    /// Gives `input` room for `bytes` in all. A buffer that is too small or much too large is replaced.
+    fn fit_input(&mut self, bytes: usize) {
+        if self.input_hold.bytes() > 2 * bytes || !self.input.try_reclaim(bytes - self.input.len()) {
+            let mut input = BytesMut::with_capacity(bytes);
+            input.extend_from_slice(&self.input);
+            self.input = input;
+            self.input_hold.force(bytes);
+        }
     }
 
     /// Takes the memory for the next packet, if that is large. Meanwhile the packet stays with the worker, where clients
@@ -165,7 +179,7 @@ impl Client {
     fn poll_memory(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), NoMemory>> {
         // The owner asks for more, so it is done with the last packet.
         self.hold.force(0);
-        let Some(bytes) = packet_len(&self.input).filter(|bytes| *bytes > PIPE_BYTES) else {
+        let Some(bytes) = packet_len(&self.input).filter(|bytes| *bytes > FREE_BYTES) else {
             return Poll::Ready(Ok(()));
         };
         while !self.hold.charge().can_spare(bytes) {
@@ -178,6 +192,7 @@ impl Client {
             pause.set(sleep(MEMORY_EVERY));
         }
         self.hold.resize(bytes)?;
+        self.input_hold.force(0);
         self.memory_wait = None;
         self.large_packet = Some(bytes);
         Poll::Ready(Ok(()))
@@ -188,6 +203,7 @@ impl Client {
         let taken = self.input.split_to(bytes);
         if self.large_packet.take().is_some() {
             self.input = BytesMut::from(&self.input[..]);
+            self.input_hold.force(self.input.len());
         }
         taken
     }
@@ -266,7 +282,7 @@ mod tests {
 
     /// A client for which its worker has a message of 400 kB.
     async fn with_large_message(budgets: &Arc<Budgets>) -> Client {
-        let (stream, mut worker) = tokio::io::duplex(1 << 20);
+        let (stream, mut worker) = Pipe::pair(1 << 20, &Budgets::unlimited().of(PAYER));
         let message = Publish { topic: "t".into(), payload: vec![0; 400_000].into(), ..Publish::default() };
         let mut bytes = BytesMut::new();
         encode(&Packet::Publish(Box::new(message)), Version::V5, &mut bytes).unwrap();
@@ -292,8 +308,24 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_burst_of_small_packets_counts_until_it_is_taken_and_is_then_freed() {
+        let budgets = Budgets::new(0, 1 << 20);
+        let charge = budgets.of(PAYER);
+        let (stream, mut worker) = Pipe::pair(PIPE_BYTES, &charge);
+        let mut client = Client::new(Arc::default(), stream, &charge);
+        worker.write_all(&[0xd0, 0].repeat(PIPE_BYTES / 2)).await.unwrap();
+        assert!(poll_fn(|cx| client.poll_read(cx)).await);
+        assert_eq!(budgets.stats().clients, PIPE_BYTES - FREE_BYTES);
+
+        assert_eq!(std::iter::from_fn(|| client.take()).count(), PIPE_BYTES / 2);
+        assert!(poll_fn(|cx| client.poll_read(cx)).now_or_never().is_none());
+        assert_eq!(budgets.stats().clients, 0);
+        assert!(!client.input.try_reclaim(2 * READ_BYTES), "the buffer is still allocated");
+    }
+
+    #[tokio::test]
     async fn a_large_packet_is_a_backlog_until_the_worker_has_it_and_is_then_freed() {
-        let (stream, mut worker) = tokio::io::duplex(PIPE_BYTES);
+        let (stream, mut worker) = Pipe::pair(PIPE_BYTES, &Budgets::unlimited().of(PAYER));
         let mut client = Client::new(Arc::default(), stream, &Budgets::unlimited().of(PAYER));
         client.output = BytesMut::zeroed(2 * PIPE_BYTES);
         assert_eq!(poll_fn(|cx| client.poll_write(cx)).now_or_never(), None);

@@ -7,8 +7,8 @@ use std::time::Duration;
 use rookery_base::backoff::Backoff;
 use rookery_broker::core::{Admitted, Transport};
 use rookery_broker::mqtt::codec::{Connect, PacketId, Publish, QoS, RetainHandling, SubscribeFilter, Version};
+use rookery_broker::pipe::Pipe;
 use rookery_shard::worker_api::{ClientKey, ClientsFound};
-use tokio::io::DuplexStream;
 
 use super::subscriber::Subscriber;
 use super::{Local, Refused};
@@ -53,8 +53,9 @@ impl Local {
     ///
     /// # Errors
     /// The node serves no clients now.
-    pub fn stream(&self, by: Admitted) -> Result<DuplexStream, Refused> {
-        self.open(by, (NOWHERE.0, Transport::Tcp)).map(|(_, stream)| stream)
+    pub fn stream(&self, by: Admitted) -> Result<Pipe, Refused> {
+        let charge = self.node().charge(by.broker);
+        self.open(by, (NOWHERE.0, Transport::Tcp), &charge).map(|(_, stream)| stream)
     }
 
     /// What this node and its shard know of a client. `None`: a node did not answer in time.

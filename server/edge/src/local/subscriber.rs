@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::time::Duration;
 
+use rookery_base::shrink::Shrink;
 use rookery_broker::mqtt::codec::{Ack, Packet, PacketId, Publish, ReasonCode, Subscribe, SubscribeFilter};
 use tokio::time::{Interval, MissedTickBehavior};
 
@@ -51,6 +52,7 @@ impl Subscriber {
     /// Waits for the next message. Can be cancelled without losing one.
     pub async fn next(&mut self) -> Result<Publish, Refused> {
         if let Some(message) = self.early.pop_front() {
+            self.early.shrink();
             return Ok(message);
         }
         loop {

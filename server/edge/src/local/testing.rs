@@ -15,8 +15,8 @@ use rookery_broker::core::{Principal, Settings};
 use rookery_broker::mqtt::codec::{
     Connect, Disconnect, MAX_PACKET, Packet, Publish, ReasonCode, Sender, Suback, Version, decode, split,
 };
+use rookery_broker::pipe::Pipe;
 use rookery_shard::worker_api::{ClientKey, ClientsFound};
-use tokio::io::DuplexStream;
 use tokio::task::JoinSet;
 
 use super::*;
@@ -138,7 +138,7 @@ impl Fake {
     }
 }
 
-async fn accept(stream: DuplexStream) -> (Script, Connect) {
+async fn accept(stream: Pipe) -> (Script, Connect) {
     let (mut script, connect) = Script::accept_on(Box::pin(stream)).await;
     script.welcome().await;
     (script, connect)

@@ -8,8 +8,9 @@ use futures_util::future::join_all;
 use futures_util::stream::BoxStream;
 use rookery_base::limits::{MAX_GRPC_MESSAGE_BYTES, PROGRAM_PUBLISH_TIMEOUT};
 use rookery_base::quota::{Limits, Quota};
-use rookery_broker::budgets::Payer;
+use rookery_broker::budgets::{Charge, Payer};
 use rookery_broker::core::{Passed, ProgramPublish};
+use rookery_broker::pipe::Pipe;
 use rookery_broker::transport::Incoming;
 use rookery_broker::{Mail, Mailbox};
 use rookery_edge::admission::still_admits;
@@ -75,8 +76,9 @@ impl Service {
             {
                 publish(&stream, &worker, &opening, packets).await;
             } else if let Some(passed) = passed {
+                let charge = self.parts.budgets.of(Payer::Broker(opening.broker));
                 drop(opening);
-                connect(&stream, worker, Box::new(passed)).await;
+                connect(&stream, worker, Box::new(passed), &charge).await;
             }
         }
         stream.close().await;
@@ -99,8 +101,8 @@ impl Service {
     }
 }
 
-async fn connect(stream: &Stream, worker: Arc<Mailbox>, passed: Box<Passed>) {
-    let (near, far) = tokio::io::duplex(FRAME_BYTES);
+async fn connect(stream: &Stream, worker: Arc<Mailbox>, passed: Box<Passed>, charge: &Charge) {
+    let (near, far) = Pipe::pair(FRAME_BYTES, charge);
     worker.post(Mail::AdoptPassed { incoming: Incoming::Local(far), passed });
     // If the worker has just ended, the connection ends with its mailbox.
     drop(worker);

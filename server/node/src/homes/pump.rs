@@ -6,12 +6,10 @@ use std::task::ready;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use rookery_broker::core::{OutBuffer, Settings, Watch};
 use rookery_broker::mqtt::codec::{MAX_PACKET, split};
 use rookery_broker::transport::{Incoming, Read};
-use tokio::io::AsyncWriteExt as _;
 use tokio::time::{sleep, timeout};
 
 use super::tunnel::{End, FRAME_BYTES, Stream};
@@ -84,8 +82,8 @@ impl Socket {
     async fn closed_by_worker(&self) {
         loop {
             sleep(LOOK_EVERY).await;
-            if let Incoming::Local(pipe) = &mut *self.incoming.lock()
-                && matches!(pipe.write(&[]).now_or_never(), Some(Err(_)))
+            if let Incoming::Local(pipe) = &*self.incoming.lock()
+                && pipe.is_closed()
             {
                 return;
             }

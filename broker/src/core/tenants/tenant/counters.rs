@@ -111,11 +111,6 @@ impl Tenant {
         self.remembered_bytes
     }
 
-    pub(in crate::core::tenants) fn free_matches(&mut self) {
-        self.forget_matches();
-        self.remembered.shrink_to_fit();
-    }
-
     pub(in crate::core::tenants) fn begin_recount(&mut self) {
         self.kept_bytes.sessions = self.delivered.bytes();
         self.account.begin_recount(self.redelivery.bytes());

@@ -4,7 +4,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Wake, Waker};
 
 use futures_util::FutureExt as _;
+use rookery_broker::budgets::{Budgets, Payer};
 use rookery_broker::mqtt::codec::QoS;
+use rookery_broker::pipe::Pipe;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::*;
@@ -114,7 +116,7 @@ async fn a_flood_gets_the_same_share_of_each_turn() {
     const PINGS: usize = 1 << 16;
     let world = World::new(1);
     let mailbox = world.workers[0].mailbox().clone();
-    let (near, mut far) = tokio::io::duplex(64 * PINGS);
+    let (near, mut far) = Pipe::pair(64 * PINGS, &Budgets::unlimited().of(Payer::Cluster));
     let admitted = Box::new(world.fake.admitted("flood"));
     mailbox.post(Mail::AdoptLocal {
         stream: near,

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rookery_base::clock::Moment;
+use rookery_base::shrink::Shrink;
 use rookery_broker::mqtt::codec::{Ack, MAX_PACKET, Packet, PacketId, Publish, PublishRef, QoS, ReasonCode};
 use rookery_broker::mqtt::session::POSITION;
 use rookery_edge::outbound::Response;
@@ -79,6 +80,7 @@ impl JsonSession {
             self.unacknowledged.acknowledge(number);
             confirm(step, id);
         }
+        queue.sent.shrink();
     }
 
     /// Queues the event handler's reply. It carries the event's `ackId`, because the answer to that must follow it.

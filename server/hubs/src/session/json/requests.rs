@@ -144,7 +144,8 @@ impl JsonSession {
         publish.packet_id = id;
         let size = step.send(&Packet::Publish(Box::new(publish))).map_err(|why| why.to_string())?;
         if size > self.settings.max_packet {
-            step.to_worker.truncate(step.to_worker.len() - size);
+            // Truncating would keep the memory.
+            *step.to_worker = step.to_worker[..step.to_worker.len() - size].into();
             return Err(format!("the message is larger than the broker allows: {} bytes", self.settings.max_packet));
         }
         match id {

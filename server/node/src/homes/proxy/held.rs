@@ -76,9 +76,11 @@ async fn listen(socket: &Socket, read: &mut Bytes, mut memory: Hold) -> Option<E
 
 #[cfg(test)]
 mod tests {
-    use rookery_broker::budgets::Budgets;
     use rookery_broker::transport::Incoming;
     use tokio::io::AsyncWriteExt as _;
+
+    use rookery_broker::budgets::{Budgets, Payer};
+    use rookery_broker::pipe::Pipe;
 
     use super::*;
 
@@ -95,7 +97,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_client_that_leaves_is_dropped_unless_it_has_sent_more_than_its_connect() {
         for (sent, ending) in [(&b"\x10\x01c"[..], None), (&b"\x10\x01c\x30\x01p"[..], Some(STILL_PAUSED))] {
-            let (mut client, server) = tokio::io::duplex(64);
+            let (mut client, server) = Pipe::pair(64, &Budgets::unlimited().of(Payer::Cluster));
             client.write_all(sent).await.unwrap();
             drop(client);
             let (socket, mut read) = (Socket::new(Incoming::Local(server)), Bytes::new());
