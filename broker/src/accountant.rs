@@ -50,7 +50,7 @@ impl Accountant {
         Self { most, of_node: Arc::default(), books: Mutex::default(), bodies: Bodies::new(most) }
     }
 
-    /// The bytes that all workers together may take for their caches of matches, beside the buffers.
+    /// The bytes that its workers together may take for their caches of matches, beside the buffers.
     pub fn cache_bytes(&self) -> usize {
         self.most / 4
     }

@@ -19,7 +19,7 @@ use tokio::task::coop;
 use crate::budgets::{Charge, Hold};
 
 /// A buffer may always grow to this size, bytes. Beyond it, a pipe is only faster.
-const LEAST_BYTES: usize = 2 << 10;
+const LEAST_BYTES: usize = 4 << 10;
 /// An empty buffer of at most this size is kept, bytes.
 const KEPT_BYTES: usize = 512;
 

@@ -24,7 +24,7 @@ use super::{Local, Refused};
 
 /// Longest time until the CONNACK, and until the worker has taken the last packets. A session may have to move here from
 /// a node that has died.
-const PATIENCE: Duration = Duration::from_secs(10);
+pub(super) const PATIENCE: Duration = Duration::from_secs(10);
 /// Bytes that may be on their way in each direction. As many may wait for the worker before the client is full.
 const PIPE_BYTES: usize = 64 << 10;
 /// Size of the smallest read. A quiet connection keeps no larger buffer.
@@ -47,7 +47,8 @@ pub struct Client {
     /// The memory for a packet above [`FREE_BYTES`], and its size while it is in `input`.
     hold: Hold,
     large_packet: Option<usize>,
-    /// While such a packet waits for memory: the tries so far, and the pause until the next one.
+    /// Since the broker last had memory to spare for such a packet: the tries so far, and the pause until the next one.
+    /// After the last try, packets take what memory is left without waiting.
     memory_wait: Option<(u32, Pin<Box<Sleep>>)>,
     stream: Pipe,
     is_closed: bool,
@@ -167,11 +168,14 @@ impl Client {
     /// Gives `input` room for `bytes` in all. A buffer that is too small or much too large is replaced.
     fn fit_input(&mut self, bytes: usize) {
         if self.input_hold.bytes() > 2 * bytes || !self.input.try_reclaim(bytes - self.input.len()) {
-            let mut input = BytesMut::with_capacity(bytes);
-            input.extend_from_slice(&self.input);
-            self.input = input;
+            self.move_input(bytes);
             self.input_hold.force(bytes);
         }
+    }
+
+    fn move_input(&mut self, capacity: usize) {
+        let before = std::mem::replace(&mut self.input, BytesMut::with_capacity(capacity));
+        self.input.extend_from_slice(&before);
     }
 
     /// Takes the memory for the next packet, if that is large. Meanwhile the packet stays with the worker, where clients
@@ -182,7 +186,11 @@ impl Client {
         let Some(bytes) = packet_len(&self.input).filter(|bytes| *bytes > FREE_BYTES) else {
             return Poll::Ready(Ok(()));
         };
-        while !self.hold.charge().can_spare(bytes) {
+        loop {
+            if self.hold.charge().can_spare(bytes) {
+                self.memory_wait = None;
+                break;
+            }
             let (tries, pause) = self.memory_wait.get_or_insert_with(|| (0, Box::pin(sleep(MEMORY_EVERY))));
             if *tries == MEMORY_TRIES {
                 break;
@@ -192,8 +200,8 @@ impl Client {
             pause.set(sleep(MEMORY_EVERY));
         }
         self.hold.resize(bytes)?;
+        self.move_input(bytes.max(self.input.len()));
         self.input_hold.force(0);
-        self.memory_wait = None;
         self.large_packet = Some(bytes);
         Poll::Ready(Ok(()))
     }
@@ -280,13 +288,17 @@ mod tests {
 
     const PAYER: Payer = Payer::Broker(BrokerId(1));
 
+    fn message(payload_bytes: usize) -> BytesMut {
+        let message = Publish { topic: "t".into(), payload: vec![0; payload_bytes].into(), ..Publish::default() };
+        let mut bytes = BytesMut::new();
+        encode(&Packet::Publish(Box::new(message)), Version::V5, &mut bytes).unwrap();
+        bytes
+    }
+
     /// A client for which its worker has a message of 400 kB.
     async fn with_large_message(budgets: &Arc<Budgets>) -> Client {
         let (stream, mut worker) = Pipe::pair(1 << 20, &Budgets::unlimited().of(PAYER));
-        let message = Publish { topic: "t".into(), payload: vec![0; 400_000].into(), ..Publish::default() };
-        let mut bytes = BytesMut::new();
-        encode(&Packet::Publish(Box::new(message)), Version::V5, &mut bytes).unwrap();
-        worker.write_all(&bytes).await.unwrap();
+        worker.write_all(&message(400_000)).await.unwrap();
         Client::new(Arc::default(), stream, &budgets.of(PAYER))
     }
 
@@ -305,6 +317,23 @@ mod tests {
         assert!(poll_fn(|cx| second.poll_packet(cx)).now_or_never().is_none());
         assert!(poll_fn(|cx| first.poll_packet(cx)).await.is_none());
         assert!(poll_fn(|cx| second.poll_packet(cx)).await.is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_one_large_packet_waits_while_the_share_stays_nearly_full() {
+        let budgets = Budgets::new(0, 2 << 20);
+        let mut others = budgets.of(PAYER).hold();
+        others.resize(950 << 10).unwrap();
+        let (stream, mut worker) = Pipe::pair(PIPE_BYTES, &Budgets::unlimited().of(PAYER));
+        let mut client = Client::new(Arc::default(), stream, &budgets.of(PAYER));
+        let bytes = message(20_000);
+        for has_waited in [false, true] {
+            worker.write_all(&bytes[..100]).await.unwrap();
+            assert!(poll_fn(|cx| client.poll_read(cx)).await);
+            worker.write_all(&bytes[100..]).await.unwrap();
+            assert_eq!(poll_fn(|cx| client.poll_packet(cx)).now_or_never().is_some(), has_waited);
+            assert!(has_waited || poll_fn(|cx| client.poll_packet(cx)).await.is_some());
+        }
     }
 
     #[tokio::test]

@@ -8,6 +8,7 @@ use rookery_base::shrink::Shrink;
 use rookery_broker::mqtt::codec::{Ack, Packet, PacketId, Publish, ReasonCode, Subscribe, SubscribeFilter};
 use tokio::time::{Interval, MissedTickBehavior};
 
+use super::client::PATIENCE;
 use super::{Client, Refused};
 
 /// Its owner acknowledges each message.
@@ -68,10 +69,10 @@ impl Subscriber {
         let _ = self.client.send(&Packet::Puback(Ack::new(id, ReasonCode::SUCCESS)));
     }
 
-    /// Writes what is queued.
+    /// Writes what is queued. The time is limited, because the worker may be waiting for this client to read.
     pub async fn flush(&mut self) -> Result<(), Refused> {
-        poll_fn(|cx| self.client.poll_write(cx)).await;
-        if self.client.is_closed() { Err(Refused::closed()) } else { Ok(()) }
+        let written = tokio::time::timeout(PATIENCE, poll_fn(|cx| self.client.poll_write(cx))).await;
+        if written.is_err() || self.client.is_closed() { Err(Refused::closed()) } else { Ok(()) }
     }
 
     async fn receive(&mut self) -> Result<Packet, Refused> {
