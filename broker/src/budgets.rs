@@ -31,6 +31,7 @@ use self::unauthenticated::Unauthenticated;
 pub(crate) use self::worker::WorkerBudget;
 use crate::core::{Lacking, MemoryBudget, Opener};
 use crate::identities::ByIdentity;
+use crate::tls::UnsentRecords;
 
 /// What a connection over TCP takes before anything is read, bytes.
 pub const SOCKET_BYTES: usize = 2 << 10;
@@ -59,6 +60,7 @@ pub struct Budgets {
     identities: Mutex<ByIdentity>,
     /// What the node's replicas of shards hold.
     stored: Mutex<StoredShares>,
+    unsent_records: Arc<UnsentRecords>,
     evicted: AtomicU64,
     refused: AtomicU64,
 }
@@ -102,6 +104,7 @@ impl Budgets {
             shares: Shares::new(clients, holders.clone()).into(),
             identities: Mutex::default(),
             stored: StoredShares::new(sessions, holders).into(),
+            unsent_records: UnsentRecords::new(clients / 8),
             evicted: AtomicU64::new(0),
             refused: AtomicU64::new(0),
         })

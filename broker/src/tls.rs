@@ -4,6 +4,7 @@
 //! Here, all connections of a thread share one buffer.
 
 mod records;
+mod unsent;
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -17,6 +18,8 @@ use rustls::{CommonState, ServerConfig};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use self::records::{Records, UNFINISHED_BYTES};
+pub use self::unsent::UnsentRecords;
+use self::unsent::{Part, SHORT_WRITE_BYTES};
 use crate::rare::Rare;
 
 /// Most bytes in one read, and most plain bytes in one write.
@@ -33,6 +36,7 @@ thread_local! {
 pub struct TlsStream<S> {
     socket: S,
     records: Records,
+    unsent: Part,
     /// Plain bytes for which the caller had no room.
     unread: Rare<VecDeque<u8>>,
 }
@@ -42,8 +46,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TlsStream<S> {
     ///
     /// # Errors
     /// The client is gone, or is refused with the [`rustls::Error`] inside.
-    pub async fn accept(socket: S, config: Arc<ServerConfig>, mut read: Vec<u8>) -> io::Result<Self> {
-        let mut stream = Self { socket, records: Records::new(config).map_err(invalid)?, unread: Rare::default() };
+    pub async fn accept(
+        socket: S,
+        config: Arc<ServerConfig>,
+        mut read: Vec<u8>,
+        unsent: Arc<UnsentRecords>,
+    ) -> io::Result<Self> {
+        let records = Records::new(config).map_err(invalid)?;
+        let mut stream = Self { socket, records, unsent: Part::of(unsent), unread: Rare::default() };
         stream.records.receive(&mut read, |plain| stream.unread.made().extend(plain));
         drop(read);
         loop {
@@ -98,8 +108,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TlsStream<S> {
         let written = write_some(&mut self.socket, cx, unsent)?;
         if written > 0 {
             *unsent = unsent[written..].to_vec();
+            self.unsent.set(unsent.len());
         }
         if unsent.is_empty() { Poll::Ready(Ok(())) } else { Poll::Pending }
+    }
+
+    /// Most plain bytes in the next write.
+    fn write_limit(&self) -> usize {
+        if self.unsent.needs_short_writes() { SHORT_WRITE_BYTES } else { MOST_BYTES }
     }
 
     /// Sends the records of `plain`, see [`Records::encrypt`]. Nothing may be unsent.
@@ -108,6 +124,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TlsStream<S> {
             let end = self.records.encrypt(plain, buffer)?;
             let written = write_some(&mut self.socket, cx, &buffer[..end])?;
             self.records.unsent = buffer[written..end].to_vec();
+            self.unsent.set(end - written);
             Ok(())
         })
     }
@@ -155,7 +172,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for TlsStream<S> {
 impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for TlsStream<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         ready!(self.poll_unsent(cx))?;
-        let taken = bytes.len().min(MOST_BYTES);
+        let taken = bytes.len().min(self.write_limit());
         Poll::Ready(self.send(cx, Some(&bytes[..taken])).map(|()| taken))
     }
 
@@ -166,9 +183,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for TlsStream<S> {
         all: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         ready!(self.poll_unsent(cx))?;
-        let mut joined = Vec::with_capacity(MOST_BYTES.min(all.iter().map(|slice| slice.len()).sum()));
+        let most = self.write_limit();
+        let mut joined = Vec::with_capacity(most.min(all.iter().map(|slice| slice.len()).sum()));
         for slice in all {
-            joined.extend_from_slice(&slice[..slice.len().min(MOST_BYTES - joined.len())]);
+            joined.extend_from_slice(&slice[..slice.len().min(most - joined.len())]);
         }
         self.poll_write(cx, &joined)
     }

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 
 use super::unauthenticated::Eviction;
 use super::{Budgets, Payer};
+use crate::tls::UnsentRecords;
 
 /// What a connection with a credential may hold outside of its payer's share, bytes. So small packets and requests take
 /// no lock of the node, and pass even if the share is used up. The limits of connections bound these bytes.
@@ -130,6 +131,11 @@ impl Charge {
     pub fn has_plenty(&self, bytes: usize) -> bool {
         let Budget::Share(payer) = self.0.state.lock().budget else { return false };
         self.0.budgets.shares.lock().has_plenty(payer, bytes)
+    }
+
+    /// The TLS records that its node keeps for full sockets. They count for no payer.
+    pub fn unsent_records(&self) -> Arc<UnsentRecords> {
+        self.0.budgets.unsent_records.clone()
     }
 
     /// Counts bytes that were read before a credential. They count twice, because buffers grow by doubling.

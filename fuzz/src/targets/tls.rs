@@ -8,7 +8,7 @@ use std::pin::pin;
 use std::sync::{Arc, LazyLock};
 
 use futures_util::FutureExt as _;
-use rookery_broker::tls::TlsStream;
+use rookery_broker::tls::{TlsStream, UnsentRecords};
 use rookery_net::pki::crypto_provider;
 use rustls::client::Resumption;
 use rustls::pki_types::{PrivatePkcs8KeyDer, ServerName};
@@ -95,7 +95,8 @@ pub fn run(input: &[u8]) -> Result<(), String> {
     };
 
     let ours = play(&script, async |pipe| {
-        let mut stream = TlsStream::accept(pipe, configs.server.clone(), Vec::new()).await?;
+        let mut stream =
+            TlsStream::accept(pipe, configs.server.clone(), Vec::new(), UnsentRecords::new(usize::MAX)).await?;
         Ok(echo(&mut stream, script.read_bytes).await)
     })?;
     let theirs = play(&script, async |pipe| {

@@ -129,7 +129,8 @@ async fn secure(
     if let record_bytes @ Some(_) = wanted_size(&hello.bytes) {
         Arc::make_mut(&mut config).max_fragment_size = record_bytes;
     }
-    TlsStream::accept(socket, config, hello.bytes).await.map_err(|error| fault(&error))
+    let unsent = socket.charge().ok_or(Failure::Gone)?.unsent_records();
+    TlsStream::accept(socket, config, hello.bytes, unsent).await.map_err(|error| fault(&error))
 }
 
 fn resumed(stream: &TlsStream<Movable>) -> bool {

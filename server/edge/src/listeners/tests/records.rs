@@ -1,6 +1,7 @@
 //! The TLS stream of workers, over pipes that cut its records anywhere.
 
-use rookery_broker::tls::TlsStream;
+use futures_util::FutureExt as _;
+use rookery_broker::tls::{TlsStream, UnsentRecords};
 use rookery_net::pki::{KeyExchange, crypto_provider, server_config_for_clients};
 use rustls::crypto::ring::cipher_suite::{TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384, TLS13_AES_128_GCM_SHA256};
 use rustls::version::TLS13;
@@ -9,12 +10,19 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
 
 use super::*;
 
+type Ends = (tokio_rustls::client::TlsStream<DuplexStream>, TlsStream<DuplexStream>);
+
 /// Both ends after the handshake. `record`: the largest record of both, bytes.
-async fn ends(
+async fn ends(suite: SupportedCipherSuite, pipe: usize, record: Option<usize>) -> Ends {
+    ends_with(suite, pipe, record, UnsentRecords::new(usize::MAX)).await
+}
+
+async fn ends_with(
     suite: SupportedCipherSuite,
     pipe: usize,
     record: Option<usize>,
-) -> (tokio_rustls::client::TlsStream<DuplexStream>, TlsStream<DuplexStream>) {
+    unsent: Arc<UnsentRecords>,
+) -> Ends {
     let ((resolver, ca), (near, far)) = (resolver(), duplex(pipe));
     let mut server = Arc::unwrap_or_clone(
         server_config_for_clients(resolver, &[], Arc::new(SystemClock)).unwrap().get(KeyExchange::Usual),
@@ -23,7 +31,7 @@ async fn ends(
     let mut client = trusting_with(provider, &ca, &[suite.version()]);
     (server.max_fragment_size, server.send_tls13_tickets, client.max_fragment_size) = (record, 0, record);
     let client = TlsConnector::from(Arc::new(client)).connect(ServerName::try_from(NAME).unwrap(), near);
-    within(async { tokio::try_join!(client, TlsStream::accept(far, server.into(), Vec::new())) }).await.unwrap()
+    within(async { tokio::try_join!(client, TlsStream::accept(far, server.into(), Vec::new(), unsent)) }).await.unwrap()
 }
 
 #[tokio::test]
@@ -52,6 +60,28 @@ async fn bytes_arrive_whole_however_records_are_cut_and_keys_change() {
             assert!(back == sent, "{suite:?}, {pipe}, {record:?}");
         }
     }
+}
+
+#[tokio::test]
+async fn writes_are_short_while_slow_clients_leave_too_many_records_unsent() {
+    let (unsent, message) = (UnsentRecords::new(100_000), vec![7; 1 << 20]);
+    let stall = async || {
+        let (client, mut server) = ends_with(TLS13_AES_128_GCM_SHA256, 1000, None, unsent.clone()).await;
+        let taken = server.write(&message).await.unwrap();
+        assert!(server.write(&message).now_or_never().is_none());
+        (taken, client, server)
+    };
+    let (first, second, third) = (stall().await, stall().await, stall().await);
+    assert_eq!([first.0, second.0, third.0], [64 << 10, 64 << 10, 4 << 10]);
+
+    drop(first);
+    let fourth = stall().await;
+    assert_eq!(fourth.0, 64 << 10, "a closed connection counts no more");
+
+    let (taken, mut client, mut server) = second;
+    let mut read = vec![0; taken];
+    within(async { tokio::try_join!(server.flush(), client.read_exact(&mut read)) }).await.unwrap();
+    assert_eq!(stall().await.0, 64 << 10, "nor do records that were sent");
 }
 
 #[tokio::test]
