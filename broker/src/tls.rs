@@ -24,8 +24,9 @@ use crate::rare::Rare;
 
 /// Most bytes in one read, and most plain bytes in one write.
 const MOST_BYTES: usize = 64 << 10;
-/// A read asks for at least this many bytes, even if the caller wants fewer.
-const FEWEST_BYTES: usize = 16 << 10;
+/// A read asks for this many bytes beyond the end of an unfinished record, even if the caller wants fewer. No budget counts what
+/// the caller does not take.
+const READ_AHEAD_BYTES: usize = 2 << 10;
 
 thread_local! {
     /// Also large enough for a write in the smallest records, whose overhead adds a half.
@@ -88,7 +89,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TlsStream<S> {
     /// Reads from the socket once.
     fn poll_records(&mut self, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         BUFFER.with_borrow_mut(|buffer| {
-            let (at, most) = (self.records.unfinished(), into.remaining().clamp(FEWEST_BYTES, MOST_BYTES));
+            let at = self.records.unfinished();
+            let most = into.remaining().max(self.records.missing() + READ_AHEAD_BYTES).min(MOST_BYTES);
             let mut fresh = ReadBuf::new(&mut buffer[at..at + most]);
             ready!(Pin::new(&mut self.socket).poll_read(cx, &mut fresh))?;
             let read @ 1.. = fresh.filled().len() else { return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into())) };

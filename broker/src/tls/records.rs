@@ -38,6 +38,12 @@ impl Records {
         self.unfinished.len()
     }
 
+    /// How many bytes the unfinished record lacks; 0 if that is not known.
+    pub(super) fn missing(&self) -> usize {
+        let [_, _, _, high, low, body @ ..] = &*self.unfinished else { return 0 };
+        usize::from(u16::from_be_bytes([*high, *low])).saturating_sub(body.len())
+    }
+
     /// Decrypts all whole records in `bytes`, and passes their content to `plain`.
     pub(super) fn receive(&mut self, mut bytes: &mut [u8], mut plain: impl FnMut(&[u8])) {
         bytes[..self.unfinished.len()].copy_from_slice(&self.unfinished);

@@ -85,6 +85,20 @@ async fn writes_are_short_while_slow_clients_leave_too_many_records_unsent() {
 }
 
 #[tokio::test]
+async fn a_short_read_leaves_most_of_a_flood_in_the_socket() {
+    for (record, most) in [(Some(100), 4 << 10), (None, 19 << 10)] {
+        let (mut client, mut server) = ends(TLS13_AES_128_GCM_SHA256, 1 << 20, record).await;
+        client.write_all(&vec![7; 100_000]).await.unwrap();
+        client.flush().await.unwrap();
+        drop(client);
+        assert!(server.read(&mut [0; 4 << 10]).await.unwrap() > 0);
+        let left = server.get_mut().read_to_end(&mut Vec::new()).await.unwrap();
+        let sent = record.map_or(100_000 + 7 * 22, |_| 100_000 + 100_000_usize.div_ceil(95) * 22);
+        assert!(sent - left <= most, "{record:?}: {sent} sent, {left} left");
+    }
+}
+
+#[tokio::test]
 async fn nothing_is_read_after_a_damaged_record_and_the_client_hears_why() {
     let (mut client, mut server) = ends(TLS13_AES_128_GCM_SHA256, 1 << 16, None).await;
     client.write_all(b"a").await.unwrap();
