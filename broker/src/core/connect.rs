@@ -13,7 +13,7 @@ use super::home::CUT_OFF;
 use super::parking::Parked;
 use super::read::Fault;
 use super::refusals::OTHER_OWNER;
-use super::tenants::{Lacking, of_session, of_will};
+use super::tenants::{Lacking, of_acl, of_session, of_will};
 use super::view::Principal;
 use super::will::birth::BirthTopic;
 use super::will::owner;
@@ -36,11 +36,11 @@ const WILL_DROPPED: Ending = Ending::with(
     "the topic of the will is forbidden, so the client is served without a will",
 );
 
-/// How much more memory a new will of this size needs than the client's current will.
-fn more_for_will(clients: &Clients, admitted: &Admitted, bytes: usize) -> usize {
-    match of_will(bytes) {
+/// How much more memory a connection's will and ACL need than those of the client's current connection.
+fn more_for_will_and_acl(clients: &Clients, admitted: &Admitted, will_bytes: usize) -> usize {
+    match of_will(will_bytes) + of_acl(&admitted.acl) {
         0 => 0,
-        needed => needed.saturating_sub(of_will(clients.will_bytes_of(admitted))),
+        needed => needed.saturating_sub(clients.predecessor(admitted).map_or(0, Client::will_and_acl_bytes)),
     }
 }
 
@@ -154,8 +154,8 @@ impl Core {
             self.note_refused_connect(key, Some(broker), &client, WILL_DROPPED);
         }
         // The connection is counted before its claim, which ends the client's connection at any node.
-        let for_will = more_for_will(&self.clients, &admitted, will_bytes);
-        let refusal = if !self.tenants.may_keep(broker, ownership.owner, for_will) {
+        let more = more_for_will_and_acl(&self.clients, &admitted, will_bytes);
+        let refusal = if !self.tenants.may_keep(broker, ownership.owner, more) {
             Some(NO_MEMORY)
         } else if !self.tenants.take_connection(&admitted) {
             Some(TOO_MANY_CONNECTIONS)
@@ -249,7 +249,7 @@ impl Core {
         let is_new_session = grant.is_some_and(|grant| !grant.present);
         let for_session = if is_new_session { of_session(&admitted.client) } else { 0 };
         let will_bytes = self.clients.claimed_will(key).bytes;
-        let more = for_session + more_for_will(&self.clients, admitted, will_bytes);
+        let more = for_session + more_for_will_and_acl(&self.clients, admitted, will_bytes);
         // The token may have been revoked since it was checked (P2). The reason code from `admits` is for DISCONNECT
         // and not always valid in CONNACK, so it is not used here.
         let refusal = if let Err(withdrawn) = view.admits(admitted) {

@@ -21,8 +21,10 @@ use crate::mqtt::codec::{Disconnect, ReasonCode, Version};
 use crate::mqtt::session::{Departure, Ending};
 
 /// Refuses a CONNECT. Unlike other quotas, this one frees up by itself, as connections end.
-pub(super) const NO_MEMORY: Ending =
-    Ending::with(ReasonCode::QUOTA_EXCEEDED, "the broker has no memory for another session or will on this node");
+pub(super) const NO_MEMORY: Ending = Ending::with(
+    ReasonCode::QUOTA_EXCEEDED,
+    "the broker has no memory for another session, will or large ACL on this node",
+);
 
 /// How a served connection ends.
 #[derive(Clone, Copy, Debug)]

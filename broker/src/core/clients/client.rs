@@ -15,7 +15,7 @@ use rookery_shard::worker_api::Retained;
 use super::answers::Subscribing;
 use super::turns::FirstRequests;
 use crate::core::keys::{RouteIndex, RouteSet, TenantIndex};
-use crate::core::tenants::{Matches, Subscriber, of_session, of_subscription, of_will};
+use crate::core::tenants::{Matches, Subscriber, of_acl, of_session, of_subscription, of_will};
 use crate::core::view::{Admitted, Principal};
 use crate::core::will::birth::BirthTopic;
 use crate::mqtt::codec::QoS;
@@ -80,6 +80,8 @@ pub struct Client {
     pub(super) awaits_log: bool,
     /// The size of the will that its shard has.
     will_bytes: u16,
+    /// What its ACL takes from the broker's memory budget.
+    acl_kib: u16,
     birth_topic: Option<BirthTopic>,
     first_requests: FirstRequests,
     /// Whether it counts in its broker's limit `connections`.
@@ -138,6 +140,7 @@ impl Client {
         let (nonce, epoch) = granted;
         Self {
             session,
+            acl_kib: u16::try_from(of_acl(&admitted.acl) >> 10).unwrap_or(u16::MAX),
             admitted,
             nonce,
             epoch,
@@ -203,9 +206,14 @@ impl Client {
         self.will_bytes.into()
     }
 
-    /// The bytes that the client's session and will take from the broker's memory budget.
+    /// The bytes that the client's will and ACL take from the broker's memory budget.
+    pub fn will_and_acl_bytes(&self) -> usize {
+        of_will(self.will_bytes()) + (usize::from(self.acl_kib) << 10)
+    }
+
+    /// The bytes that the client's session, will and ACL take from the broker's memory budget.
     pub fn kept_bytes(&self) -> usize {
-        self.durable().map_or(0, |_| of_session(self.id())) + of_will(self.will_bytes())
+        self.durable().map_or(0, |_| of_session(self.id())) + self.will_and_acl_bytes()
     }
 
     /// The subscriptions that it may make without waiting for a turn.

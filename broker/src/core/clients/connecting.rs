@@ -234,10 +234,9 @@ impl Clients {
         }
     }
 
-    /// The size of the will that this client has on this worker.
-    pub fn will_bytes_of(&self, admitted: &Admitted) -> usize {
-        let key = self.serving(&(admitted.broker, admitted.client.clone()));
-        key.and_then(|key| self.client(key)).map_or(0, Client::will_bytes)
+    /// The connection of the same client that this worker already serves.
+    pub fn predecessor(&self, admitted: &Admitted) -> Option<&Client> {
+        self.client(self.serving(&(admitted.broker, admitted.client.clone()))?)
     }
 
     /// Whether the connection's shard makes client events for it.

@@ -1,6 +1,7 @@
 //! Counts the memory of a tenant's filters, sessions and wills on this worker, for the node's budget (P12).
 
 use rookery_base::ids::BrokerId;
+use rookery_base::topics::Acl;
 use rookery_shard::footprint::SMALL_WILL_BYTES;
 use rookery_shard::worker_api::Owner;
 
@@ -17,6 +18,8 @@ const WILDCARD_BYTES: usize = 32;
 const SESSION_BYTES: usize = 512;
 /// What a consumer takes for each shared queue or partition, in its worker, its link and the shard's leader, bytes.
 const CONSUMER_BYTES: usize = 1 << 10;
+/// So much of an ACL is free, bytes: about 150 filters.
+const SMALL_ACL_BYTES: usize = 8 << 10;
 
 /// What a node lacks to store more for a broker's sessions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -119,6 +122,11 @@ pub fn of_will(bytes: usize) -> usize {
     COPIES * bytes.saturating_sub(SMALL_WILL_BYTES)
 }
 
+/// The memory for a connection's copy of its ACL, in whole KiB.
+pub fn of_acl(acl: &Acl) -> usize {
+    acl.bytes().saturating_sub(SMALL_ACL_BYTES).next_multiple_of(1 << 10)
+}
+
 /// The memory for the text of another worker's or node's filter, or of a shared subscription.
 pub(super) fn of_entry(filter: &str) -> usize {
     ENTRY_BYTES + filter.len() + of_wildcards(filter)
@@ -132,7 +140,7 @@ fn of_wildcards(filter: &str) -> usize {
 #[derive(Debug, Default)]
 pub(super) struct KeptBytes {
     pub filters: usize,
-    /// Of sessions, their open handshakes, and wills. They are added up again at each tick.
+    /// Of sessions, their open handshakes, wills and ACLs. They are added up again at each tick.
     pub sessions: usize,
     booked: usize,
 }

@@ -27,7 +27,7 @@ use slab::Slab;
 pub use self::account::{MemoryLimit, Usage};
 pub use self::counts::{Counts, Figures, Traffic};
 pub use self::groups::{GroupId, Member};
-pub use self::kept_bytes::{Lacking, MemoryBudget, Opener, of_consumers, of_session, of_subscription, of_will};
+pub use self::kept_bytes::{Lacking, MemoryBudget, Opener, of_acl, of_consumers, of_session, of_subscription, of_will};
 pub use self::matches::{Matches, Receiver};
 pub use self::options::Options;
 pub use self::quota::{Quota, Tally};

@@ -187,6 +187,27 @@ fn large_wills_count_until_their_clients_are_gone() {
     assert_eq!(budgets.stats().clients, 0);
 }
 
+#[test]
+fn large_acls_count_until_their_clients_are_gone() {
+    let (mut w, budgets) = world_that_keeps(80_000);
+    let filters = Vec::from_iter((0..64).map(|n| format!("{n}/{}", "x".repeat(300))));
+    let mut connect = |client: &str, filters: &[String]| {
+        let acl = Arc::new(Acl::new(filters, filters, client).unwrap());
+        let conn = w.open();
+        w.packet(conn, Version::V5, &Packet::Connect(Box::new(Connect::new(Version::V5, client))));
+        w.run(Input::Authenticated { conn, result: Ok(Admitted { acl, ..World::admitted(client) }) });
+        (conn, connack(&mut w, conn))
+    };
+    let all = [("a", &filters[..]), ("b", &filters), ("c", &filters), ("a", &filters), ("small", &filters[..10])];
+    let all = all.map(|(client, filters)| connect(client, filters));
+    assert_eq!(all.map(|(_, reason)| reason == ReasonCode::QUOTA_EXCEEDED), [false, false, true, false, false]);
+    for (conn, _) in all {
+        w.run(Input::Closed { conn });
+    }
+    w.step(Input::Tick);
+    assert_eq!(budgets.stats().clients, 0);
+}
+
 fn with_large_will(client: &str, delay: u32) -> Connect {
     with_will(client, 30_000, delay)
 }

@@ -9,8 +9,10 @@ use crate::rare::{Empty, Rare};
 
 /// Most aliases that the server sets on one connection, even if the client allows more.
 const OUTBOUND_ALIASES: u16 = 32;
-/// Longest topic that gets an alias, bytes. With `OUTBOUND_ALIASES` it bounds the memory of a connection's table.
+/// Longest topic that gets an alias, bytes.
 const ALIASED_TOPIC_BYTES: usize = 1024;
+/// Most bytes of all topics that get an alias on one connection. No budget counts them.
+const OUTBOUND_BYTES: usize = 4 << 10;
 
 /// The aliases of one connection.
 #[derive(Debug)]
@@ -89,6 +91,9 @@ impl Aliases {
         if next > self.outbound_maximum || head.topic.len() > ALIASED_TOPIC_BYTES {
             return None;
         }
+        if self.tables.outbound.keys().map(|topic| topic.len()).sum::<usize>() + head.topic.len() > OUTBOUND_BYTES {
+            return None;
+        }
         self.tables.made().outbound.insert(head.topic.into(), next);
         Some(PublishHead { topic_alias: Some(next), ..*head })
     }
@@ -99,22 +104,26 @@ mod tests {
     use super::*;
     use crate::mqtt::codec::{QoS, Version};
 
+    fn head(topic: &str) -> PublishHead<'_> {
+        PublishHead {
+            dup: false,
+            qos: QoS::AtMostOnce,
+            retain: false,
+            topic,
+            packet_id: None,
+            topic_alias: None,
+            subscription_ids: &[],
+            message_expiry: None,
+        }
+    }
+
     #[test]
     fn the_first_topics_get_aliases_and_no_more_than_the_client_takes() {
         let mut connect = Connect::new(Version::V5, "c");
         connect.properties.topic_alias_maximum = Some(2);
         let mut aliases = Aliases::new(&connect, 0);
         let mut shorten = |topic: &'static str| {
-            let head = PublishHead {
-                dup: false,
-                qos: QoS::AtMostOnce,
-                retain: false,
-                topic,
-                packet_id: None,
-                topic_alias: None,
-                subscription_ids: &[],
-                message_expiry: None,
-            };
+            let head = head(topic);
             let short = aliases.shorten(&head).unwrap_or(head);
             (short.topic.to_owned(), short.topic_alias)
         };
@@ -123,6 +132,15 @@ mod tests {
         assert_eq!(shorten("c"), ("c".into(), None));
         assert_eq!(shorten("a"), (String::new(), Some(1)));
         assert_eq!(shorten("b"), (String::new(), Some(2)));
+    }
+
+    #[test]
+    fn long_topics_get_fewer_aliases() {
+        let mut connect = Connect::new(Version::V5, "c");
+        connect.properties.topic_alias_maximum = Some(100);
+        let mut aliases = Aliases::new(&connect, 0);
+        let aliased = (0..100).filter(|n| aliases.shorten(&head(&format!("{n:1000}"))).is_some());
+        assert_eq!(aliased.count(), 4);
     }
 
     #[test]
