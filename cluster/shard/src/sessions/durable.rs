@@ -132,12 +132,18 @@ impl ShardState {
         }
         // If an earlier session's will still waits for its delay, that session is over, and the will is due.
         self.fire_due(key);
-        let grant = self.sessions.get(key).map(|session| {
+        let session = self.sessions.get(key);
+        // Looking up a key takes most of the time here, so it is repeated only for a change.
+        let has_other_owner = session.is_some_and(|session| session.owner != claim.owner);
+        let has_will_room = session.is_some_and(|session| session.will_room > 0);
+        let grant = session.map(|session| {
             let home = session.home().filter(|home| !self.has_ended(home.incarnation));
             SessionGrant { id: session.id, present: session.id != SessionId(epoch.0), home }
         });
-        if let Some(grant) = grant {
+        if has_other_owner {
             self.set_owner(key, claim.owner);
+        }
+        if let Some(grant) = grant {
             self.change_queue(grant.id, Queue::connection_began);
             self.suspend_restriction(key, grant.id);
             self.clear_unseen(grant.id);
@@ -158,7 +164,8 @@ impl ShardState {
         }
         if grant.is_some() {
             match self.attached.get(&claim.by).map_or(0, Attached::delayed_will_bytes) {
-                0 => self.free_will_room(key),
+                0 if has_will_room => self.free_will_room(key),
+                0 => {}
                 bytes => self.reserve_will_room(key, bytes),
             }
         }
