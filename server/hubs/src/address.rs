@@ -9,7 +9,9 @@ use futures_util::future::join_all;
 use rookery_base::consensus::BoxFuture;
 use rookery_base::ids::{BrokerId, ClientId, SessionName};
 use rookery_base::shrink::Shrink;
+use rookery_broker::budgets::{Charge, Hold};
 use rookery_broker::core::{Addressees, PAUSED};
+use rookery_broker::measured::KEPT_BYTES;
 use rookery_broker::mqtt::codec::ReasonCode;
 use rookery_broker::{Mail, Mailbox};
 use rookery_webpubsub::profile::{Scope, Selection};
@@ -105,21 +107,27 @@ impl Hubs {
 }
 
 /// The messages that a task addresses to its own client. To keep the order, only one batch is in flight.
-#[derive(Default)]
 pub(super) struct OwnMessages {
     waiting: VecDeque<Bytes>,
     bytes: usize,
+    /// Those bytes, and the ones in flight.
+    hold: Hold,
     sending: Option<BoxFuture<'static, Report>>,
 }
 
 impl OwnMessages {
+    pub fn new(charge: &Charge) -> Self {
+        Self { waiting: VecDeque::new(), bytes: 0, hold: charge.hold(), sending: None }
+    }
+
     pub fn push(&mut self, packet: Bytes) {
+        self.hold.force(self.hold.bytes() + packet.len());
         self.bytes += packet.len();
         self.waiting.push_back(packet);
     }
 
     pub fn has_room(&self) -> bool {
-        self.bytes < BATCH_BYTES
+        self.hold.bytes() <= KEPT_BYTES || self.bytes < BATCH_BYTES && self.hold.charge().has_plenty(0)
     }
 
     /// Sends all messages. Returns early with the reason if some have failed.
@@ -128,6 +136,7 @@ impl OwnMessages {
             if let Some(sending) = &mut self.sending {
                 let failure = ready!(sending.as_mut().poll(cx)).failure;
                 self.sending = None;
+                self.hold.force(self.bytes);
                 if failure.is_some() {
                     return Poll::Ready(failure);
                 }

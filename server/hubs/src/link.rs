@@ -55,6 +55,7 @@ impl Link {
         let (events, mut views) = (Events::new(&member, source, note), member.hubs.parts.state.clone());
         views.mark_changed();
         let ((socket, effects, orders, timer), limits) = (Default::default(), ((0, 0), views));
+        let own_messages = OwnMessages::new(member.kept.charge());
         let mut link = Self {
             member,
             client,
@@ -62,7 +63,7 @@ impl Link {
             events,
             effects,
             orders,
-            own_messages: OwnMessages::default(),
+            own_messages,
             memory_fits: (true, true),
             limits,
             timer,

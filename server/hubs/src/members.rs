@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use parking_lot::Mutex;
 use rookery_base::ids::{BrokerId, ClientId};
 use rookery_broker::Mailbox;
-use rookery_broker::budgets::{Hold, Payer};
+use rookery_broker::budgets::{Charge, Hold, Payer};
 use rookery_webpubsub::profile::{Profile, Scope};
 use rookery_webpubsub::reliable::{Done, Unacknowledged};
 use rookery_webpubsub::roles::Grants;
@@ -205,6 +205,10 @@ pub(super) struct Kept {
 }
 
 impl Kept {
+    pub fn charge(&self) -> &Charge {
+        self.hold.charge()
+    }
+
     /// Notes how many bytes the connection keeps. Returns whether it may keep more.
     pub fn set(&mut self, bytes: usize) -> bool {
         let now = bytes.saturating_sub(OWN_BYTES);

@@ -15,7 +15,7 @@ use hyper::{Request, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::Mutex;
 use rookery_base::text::prefix;
-use rookery_broker::budgets::{Charge, Payer};
+use rookery_broker::budgets::{Charge, Hold, Payer};
 use rookery_broker::core::Transport;
 use rookery_edge::listeners::{Rerouted, Rerouter};
 use rookery_edge::read_buffer::ReadBuffer;
@@ -33,8 +33,11 @@ use super::admit::Pass;
 use super::handlers::Failure;
 use super::presence::Presence;
 use super::records::{HANDLER_ANSWERED, Who};
+use super::session::NO_MEMORY;
 use super::{Hubs, json, mqtt};
 
+/// About the memory of a request that waits for its upgrade, besides its headers: the HTTP server's buffers and the futures.
+const REQUEST_BYTES: usize = 24 << 10;
 /// How long the head of the next request may take to come.
 const IDLE: Duration = Duration::from_secs(30);
 /// Largest head of a request, bytes. A token of the REST API repeats the URL.
@@ -238,6 +241,7 @@ impl Hubs {
             if is_mqtt {
                 mqtt::begin(self, arrival, present, upgrade)?
             } else {
+                let _request = arrival.hold_request(self)?;
                 json::begin(self, arrival, upgrade).await?
             }
         };
@@ -266,6 +270,18 @@ impl Arrival {
         let user = self.pass.claims.identity().user;
         let who = Who { broker: Some(self.pass.hub.broker), from: self.from, connection, user: user.as_deref() };
         hubs.note_refusal(who, label, reason);
+    }
+
+    /// Takes the memory of a request that waits for the connect handler or for its claim. A refusal is noted.
+    fn hold_request(&self, hubs: &Hubs) -> Result<Hold, Problem> {
+        let headers = self.handshake.headers.iter().map(|(name, value)| name.len() + value.len());
+        let (bytes, mut hold) = (REQUEST_BYTES + headers.sum::<usize>(), self.charge.hold());
+        if !self.charge.can_spare(bytes) {
+            self.refuse(hubs, "", "broker", NO_MEMORY);
+            return Err(Problem::new(503, NO_MEMORY));
+        }
+        hold.force(bytes);
+        Ok(hold)
     }
 
     /// Asks the connect handler, if the hub has one. A refusal is noted.

@@ -220,7 +220,7 @@ impl Conn {
     /// The client, if it is served, has nothing buffered, and waits for no part of the cluster.
     pub fn idle_client(&self) -> Option<&Client> {
         let Phase::Active(client) = &self.phase else { return None };
-        let has_bytes = self.out.len() + self.unread.len() + client.session().queued_bytes() > 0;
+        let has_bytes = self.out.len() + self.unread.len() + client.session().held_bytes() > 0;
         let waits = self.blocked_on.is_some() || client.waits() || client.session().unanswered_since().is_some();
         (!has_bytes && !waits && !client.has_unconfirmed()).then_some(client)
     }

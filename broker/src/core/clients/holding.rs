@@ -5,13 +5,14 @@ use rookery_base::ids::BrokerId;
 use super::Clients;
 use super::connection::Phase;
 use crate::core::keys::ConnKey;
+use crate::core::tenants::of_acl;
 use crate::mqtt::codec::Connect;
 
 /// What a decoded user property takes besides its texts, bytes.
 const USER_PROPERTY_BYTES: usize = 112;
 
 /// What is held of a connection's input: unfinished packets, its CONNECT, topic aliases, its last topic, and open
-/// QoS 2 handshakes.
+/// QoS 2 handshakes. While the CONNECT waits, its ACL counts too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Holding {
     /// The client's broker, once its credential is accepted.
@@ -28,8 +29,8 @@ impl Clients {
         let (broker, remembered) = match &conn.phase {
             Phase::Active(client) => (Some(client.broker()), client.topic_bytes() + client.session().handshake_bytes()),
             Phase::Greeting(_) | Phase::Authenticating(_) => (None, 0),
-            Phase::Queued(queued) => (Some(queued.admitted.broker), 0),
-            Phase::Claiming(claiming) => (Some(claiming.admitted.broker), 0),
+            Phase::Queued(queued) => (Some(queued.admitted.broker), of_acl(&queued.admitted.acl)),
+            Phase::Claiming(claiming) => (Some(claiming.admitted.broker), of_acl(&claiming.admitted.acl)),
             Phase::Resuming(resuming) => (Some(resuming.client().broker()), 0),
             Phase::Closing => return None,
         };

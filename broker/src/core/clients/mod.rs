@@ -353,7 +353,7 @@ impl Clients {
     pub fn note_buffered(&mut self, key: ConnKey) -> Option<Buffered> {
         let conn = self.conn_mut(key)?;
         let client = conn.client()?;
-        let (tenant, now) = (client.tenant(), conn.out.len() + client.session.queued_bytes());
+        let (tenant, now) = (client.tenant(), conn.out.len() + client.session.held_bytes());
         let before = mem::replace(&mut conn.accounted, now);
         Some(Buffered { tenant, before, now, sent: conn.out.taken() })
     }
@@ -372,7 +372,7 @@ impl Clients {
                 client.shrink();
             }
             if let Some(client) = conn.client() {
-                let buffered = conn.out.len() + client.session.queued_bytes();
+                let buffered = conn.out.len() + client.session.held_bytes();
                 each(conn.key, client, buffered, conn.unread.len());
                 conn.accounted = buffered;
             }

@@ -11,7 +11,7 @@ use crate::core::keys::ConnKey;
 use crate::core::tenants::Receiver;
 use crate::core::view::Transport;
 use crate::mqtt::codec::{Packet, PacketId, QoS, ReasonCode, Version, encode, encode_within};
-use crate::mqtt::session::{Capacity, Delivery, Ending, GroupDelivery, Message, OutBuffer, connect};
+use crate::mqtt::session::{Capacity, Delivery, Ending, GroupDelivery, LARGE_BYTES, Message, OutBuffer, connect};
 
 /// First bytes of the acknowledgements that the server sends (MQTT 5 §2.1.2).
 const PUBACK: u8 = 0x40;
@@ -238,10 +238,11 @@ impl Clients {
 }
 
 /// Whether a message would go straight to the client's socket. A client that reads but does not acknowledge has no output,
-/// and would still queue it.
+/// and would still queue it, or keep it for its shared subscription.
 #[cold]
 fn takes_at_once(client: &Client, out: &OutBuffer, qos: QoS) -> bool {
-    out.is_empty() && client.session.capacity(out, qos, 0) == Capacity::Now
+    let keeps_little = qos == QoS::AtMostOnce || client.session.shared_bytes() < LARGE_BYTES;
+    out.is_empty() && keeps_little && client.session.capacity(out, qos, 0) == Capacity::Now
 }
 
 /// An acknowledgement in its short form, where the version has one (MQTT 5 §3.4.2.1).

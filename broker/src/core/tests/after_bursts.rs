@@ -1,4 +1,5 @@
-//! No budget counts the spare capacity of a connection's queues. So a connection must not keep it after a burst.
+//! What a burst leaves with a connection. Its messages count at their true size. No budget counts the spare capacity of
+//! queues, so that must be freed.
 
 use std::num::NonZeroU16;
 
@@ -68,6 +69,48 @@ fn subscribed(w: &mut World, filter: &str) -> ConnKey {
     let effects = w.subscribe(conn, filter, AtLeastOnce);
     w.settle(effects);
     conn
+}
+
+/// Checks that the broker's account has about what `scenario` leaves with the connections.
+#[track_caller]
+fn assert_counted(scenario: impl Fn(&mut World)) {
+    let (mut w, mut usage) = (World::new(), Vec::new());
+    scenario(&mut w);
+    w.pass(Duration::from_millis(250));
+    w.core.take_usage(&mut usage);
+    let counted = usage.last().map_or(0, |usage| usage.bytes);
+    let kept = measure(|| w.core.clients = Clients::default()).bytes_current.unsigned_abs() as usize;
+    assert!((counted / 2..counted * 3 / 2).contains(&kept), "{kept} bytes count as {counted}");
+}
+
+#[test]
+fn small_messages_in_a_queue_count_at_their_size() {
+    assert_counted(|w| {
+        let conn = subscribed(w, "t");
+        post(w, "t", BURST);
+        w.sent(conn, Version::V5);
+    });
+}
+
+#[test]
+fn unacknowledged_messages_of_a_shared_subscription_count() {
+    assert_counted(|w| {
+        let conn = subscribed(w, "$share/g/t");
+        post(w, "t", 100);
+        w.sent(conn, Version::V5);
+    });
+}
+
+#[test]
+fn a_member_that_does_not_acknowledge_gets_no_more_while_its_broker_lacks_memory() {
+    let mut w = World::new();
+    let conn = subscribed(&mut w, "$share/g/t");
+    w.core.set_memory_limit(B, Some(MemoryLimit::Broker));
+    let got = (0..100).filter(|_| {
+        post(&mut w, "t", 1);
+        w.sent(conn, Version::V5).iter().any(|packet| matches!(packet, Packet::Publish(_)))
+    });
+    assert_matches!(got.count(), 50..100);
 }
 
 #[test]

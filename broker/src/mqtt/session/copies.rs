@@ -47,6 +47,11 @@ impl StoredCopies {
         }
     }
 
+    /// About the memory of the publishes that it remembers.
+    pub(super) fn bytes(&self) -> usize {
+        (self.newest[0].len() + self.newest[1].len()) * 2 * size_of::<(u64, u64)>()
+    }
+
     /// No further copies are read from the store. Once all have come back, no publish can outdate one.
     pub fn forget_publishes(&mut self) {
         if self.under_way == 0 {

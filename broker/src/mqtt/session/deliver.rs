@@ -4,6 +4,7 @@
 
 use rookery_base::clock::Moment;
 
+use super::message::KEPT_OVERHEAD;
 use super::message::Kept;
 use super::unacknowledged::{Source, Stage};
 use super::{Ending, Message, OutBuffer, Session};
@@ -179,10 +180,8 @@ impl Session {
             }
             let id = self.window.begin(kept.qos, Source::Direct(None));
             self.write_kept(out, &kept, Some(id), left, false)?;
-            if kept.share.is_some()
-                && let Some(entry) = self.window.unacknowledged.get_mut(id)
-            {
-                entry.source = Source::Direct(Some(Box::new(kept)));
+            if kept.share.is_some() {
+                self.window.unacknowledged.replace_source(id, Source::Direct(Some(Box::new(kept))));
             }
         }
         self.pump_jobs(now, out)?;
@@ -248,6 +247,17 @@ impl Session {
     /// Bytes in the queue.
     pub fn queued_bytes(&self) -> usize {
         self.window.queued_bytes + self.jobs.bytes + self.feed().map_or(0, |feed| feed.waiting().1)
+    }
+
+    /// The memory of all messages that it holds for the client.
+    pub fn held_bytes(&self) -> usize {
+        let for_copies = self.feed().map_or(0, |feed| feed.copies.bytes());
+        self.queued_bytes() + self.queued() * KEPT_OVERHEAD + self.shared_bytes() + for_copies
+    }
+
+    /// The part of that for unacknowledged messages of shared subscriptions.
+    pub fn shared_bytes(&self) -> usize {
+        self.window.unacknowledged.kept_bytes()
     }
 }
 

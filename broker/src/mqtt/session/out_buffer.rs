@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::io::IoSlice;
 
 use bytes::{Buf, Bytes, BytesMut};
+use rookery_base::shrink::Shrink;
 
 use crate::mqtt::codec::{MOST_HEADER, packet_len};
 use crate::rare::Rare;
@@ -17,6 +18,8 @@ pub const SHARE_FROM: usize = 4096;
 pub struct OutBuffer {
     segments: Rare<VecDeque<Bytes>>,
     tail: BytesMut,
+    /// Bytes that were taken from the front of `tail` since the last [`OutBuffer::shrink`] that freed them.
+    passed: usize,
     bytes: usize,
     taken: u64,
 }
@@ -134,15 +137,16 @@ impl OutBuffer {
             self.tail.clear();
         } else {
             self.tail.advance(n);
+            self.passed += n;
         }
     }
 
-    /// Frees memory that an idle connection does not need.
+    /// Frees what a burst has left, also if a slow client has yet to take the rest.
     pub fn shrink(&mut self) {
-        if self.is_empty() {
-            self.tail = BytesMut::new();
-            self.segments = Rare::default();
+        if self.passed + self.tail.capacity() >= 3 * self.tail.len() {
+            (self.tail, self.passed) = (BytesMut::from(&self.tail[..]), 0);
         }
+        self.segments.shrink();
     }
 }
 
@@ -161,6 +165,17 @@ mod tests {
             out.advance(n);
         }
         all
+    }
+
+    #[test]
+    fn the_rest_of_a_burst_does_not_keep_its_buffer() {
+        let mut out = OutBuffer::default();
+        let counted = allocation_counter::measure(|| {
+            out.copy(&vec![7; 1 << 20]);
+            (0..255).for_each(|_| out.advance(4096));
+            out.shrink();
+        });
+        assert_eq!((counted.bytes_current, out.take()), (4096, vec![7; 4096].into()));
     }
 
     #[test]

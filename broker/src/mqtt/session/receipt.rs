@@ -130,15 +130,17 @@ impl Session {
     /// The client has a QoS 2 message. Tells the message's source, and returns the next stage.
     pub(super) fn receive(&mut self, packet_id: PacketId) -> Option<Stage> {
         let entry = self.window.unacknowledged.get_mut(packet_id)?;
-        if let (Source::Queue { position, bytes, .. }, Some(feed)) = (&entry.source, &mut self.window.feed) {
+        let stage = if let (Source::Queue { position, bytes, .. }, Some(feed)) = (&entry.source, &mut self.window.feed)
+        {
             entry.stage = feed.receive(*position, *bytes);
+            entry.stage
         } else {
             entry.stage = Stage::Releasing;
-            if let Source::Job(job) = std::mem::replace(&mut entry.source, Source::Direct(None)) {
+            if let Some(Source::Job(job)) = self.window.unacknowledged.replace_source(packet_id, Source::Direct(None)) {
                 self.jobs.made().on_answer(&job, ReasonCode::SUCCESS);
             }
-        }
-        let stage = entry.stage;
+            Stage::Releasing
+        };
         self.finish_births();
         Some(stage)
     }

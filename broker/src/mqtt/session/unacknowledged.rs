@@ -9,9 +9,9 @@ use std::sync::Arc;
 use rookery_base::shrink::Shrink;
 
 use super::jobs::SentJob;
-use super::message::{Kept, Stored};
+use super::message::{KEPT_OVERHEAD, Kept, Stored};
 use crate::mqtt::codec::{PacketId, QoS};
-use crate::rare::Rare;
+use crate::rare::{Empty, Rare};
 
 /// The stage of a delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,9 +49,26 @@ pub(super) struct Entry {
     pub source: Source,
 }
 
-/// In the order in which they were sent (MQTT-4.6.0-1).
 #[derive(Debug, Default)]
-pub(super) struct Unacknowledged(Rare<VecDeque<Entry>>);
+pub(super) struct Unacknowledged(Rare<Deliveries>);
+
+#[derive(Debug, Default)]
+struct Deliveries {
+    /// In the order in which they were sent (MQTT-4.6.0-1).
+    entries: VecDeque<Entry>,
+    /// The sum of their [`Source::kept_bytes`].
+    kept_bytes: usize,
+}
+
+impl Empty for Deliveries {
+    const EMPTY: &'static Self = &Self { entries: VecDeque::new(), kept_bytes: 0 };
+}
+
+impl Source {
+    fn kept_bytes(&self) -> usize {
+        if let Self::Direct(Some(kept)) = self { kept.message.size() + KEPT_OVERHEAD } else { 0 }
+    }
+}
 
 impl Entry {
     /// The message, if it goes to another member of its shared subscription without a queue.
@@ -75,50 +92,67 @@ impl Entry {
 
 impl Unacknowledged {
     pub fn len(&self) -> usize {
-        self.0.len()
+        self.0.entries.len()
+    }
+
+    /// The memory of the messages that are kept for other members of their shared subscriptions.
+    pub fn kept_bytes(&self) -> usize {
+        self.0.kept_bytes
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &Entry> {
-        self.0.iter()
+        self.0.entries.iter()
     }
 
     pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Entry> {
-        self.0.existing().into_iter().flatten()
+        self.0.existing().into_iter().flat_map(|all| &mut all.entries)
     }
 
     pub fn push(&mut self, id: PacketId, stage: Stage, source: Source) {
-        self.0.made().push_back(Entry { id, stage, source });
+        let all = self.0.made();
+        all.kept_bytes += source.kept_bytes();
+        all.entries.push_back(Entry { id, stage, source });
     }
 
     /// Identifiers usually follow each other, and clients answer in order (MQTT-4.6.0-2, MQTT-4.6.0-3).
     fn find(&self, id: PacketId) -> Option<usize> {
-        let usual = usize::from(id.get().wrapping_sub(self.0.front()?.id.get()));
-        if self.0.get(usual).is_some_and(|entry| entry.id == id) {
+        let entries = &self.0.entries;
+        let usual = usize::from(id.get().wrapping_sub(entries.front()?.id.get()));
+        if entries.get(usual).is_some_and(|entry| entry.id == id) {
             return Some(usual);
         }
-        self.0.iter().position(|entry| entry.id == id)
+        entries.iter().position(|entry| entry.id == id)
     }
 
     pub fn get(&self, id: PacketId) -> Option<&Entry> {
-        self.0.get(self.find(id)?)
+        self.0.entries.get(self.find(id)?)
     }
 
     pub fn get_mut(&mut self, id: PacketId) -> Option<&mut Entry> {
         let at = self.find(id)?;
-        self.0.existing()?.get_mut(at)
+        self.0.existing()?.entries.get_mut(at)
+    }
+
+    /// The only way to change an entry's source. Returns the former one.
+    pub fn replace_source(&mut self, id: PacketId, source: Source) -> Option<Source> {
+        let added = source.kept_bytes();
+        let former = std::mem::replace(&mut self.get_mut(id)?.source, source);
+        let all = self.0.made();
+        all.kept_bytes = all.kept_bytes + added - former.kept_bytes();
+        Some(former)
     }
 
     pub fn remove(&mut self, id: PacketId) -> Option<Entry> {
-        match self.find(id)? {
-            0 => self.0.existing()?.pop_front(),
-            at => self.0.existing()?.remove(at),
-        }
+        let (at, all) = (self.find(id)?, self.0.existing()?);
+        let entry = if at == 0 { all.entries.pop_front() } else { all.entries.remove(at) }?;
+        all.kept_bytes -= entry.source.kept_bytes();
+        Some(entry)
     }
 
     /// Removes and returns the entries for which `is_taken` holds.
     pub fn take_if(&mut self, is_taken: impl Fn(&Entry) -> bool) -> VecDeque<Entry> {
-        let (taken, left) = self.0.take().into_iter().partition::<VecDeque<_>, _>(is_taken);
-        self.0 = left.into_iter().collect();
+        let (taken, left) = self.0.take().entries.into_iter().partition::<VecDeque<_>, _>(is_taken);
+        left.into_iter().for_each(|Entry { id, stage, source }| self.push(id, stage, source));
         taken
     }
 
@@ -128,6 +162,7 @@ impl Unacknowledged {
     }
 
     pub fn shrink(&mut self) {
-        self.0.shrink();
+        self.0.free_if(|all| all.entries.is_empty());
+        self.0.existing().into_iter().for_each(|all| all.entries.shrink());
     }
 }
