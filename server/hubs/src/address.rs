@@ -155,3 +155,23 @@ impl OwnMessages {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use rookery_broker::budgets::{Budgets, FREE_BYTES, Payer};
+
+    use super::*;
+
+    #[test]
+    fn own_messages_count_and_wait_while_the_hub_is_short_of_memory() {
+        let budgets = Budgets::new(0, 1 << 20);
+        let charge = || budgets.of(Payer::Broker(BrokerId(1)));
+        let mut own = OwnMessages::new(&charge());
+        own.push(vec![0; 20_000].into());
+        assert_eq!((budgets.stats().clients, own.has_room()), (20_000 - FREE_BYTES, true));
+        let mut others = charge().hold();
+        others.force(400_000);
+        assert!(!own.has_room());
+        assert!(OwnMessages::new(&charge()).has_room(), "a few bytes always pass");
+    }
+}
