@@ -108,6 +108,7 @@ impl Unacknowledged {
         self.0.existing().into_iter().flat_map(|all| &mut all.entries)
     }
 
+    #[inline(always)]
     pub fn push(&mut self, id: PacketId, stage: Stage, source: Source) {
         let all = self.0.made();
         all.kept_bytes += source.kept_bytes();

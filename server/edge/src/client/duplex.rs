@@ -138,6 +138,21 @@ mod tests {
     use crate::client::message;
 
     #[tokio::test]
+    async fn an_idle_connection_keeps_no_buffers() {
+        let (near, mut far) = tokio::io::duplex(1 << 20);
+        let mut duplex = Duplex::new(Connection::new(Box::pin(near), Version::V311, Duration::ZERO));
+        let packet = Packet::Publish(Box::new(message("t", vec![7; 100_000], QoS::AtMostOnce)));
+        let mut echo = vec![0; encode(&packet, Version::V311, duplex.output()).unwrap()];
+        poll_fn(|cx| duplex.poll_write(cx, false)).await.unwrap();
+        far.read_exact(&mut echo).await.unwrap();
+        far.write_all(&echo).await.unwrap();
+        poll_fn(|cx| duplex.poll_frame(cx)).await.unwrap();
+        assert!(poll_fn(|cx| Poll::Ready(duplex.poll_frame(cx).is_pending())).await);
+        let Connection { input, output, .. } = &mut duplex.connection;
+        assert_eq!([input.try_reclaim(1), output.try_reclaim(1)], [false; 2]);
+    }
+
+    #[tokio::test]
     async fn a_packet_that_is_too_large_is_cut_and_the_next_one_is_whole() {
         let mut bytes = BytesMut::new();
         for size in [3 * HEAD_BYTES, 1] {
