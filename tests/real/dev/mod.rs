@@ -366,8 +366,8 @@ impl Drop for Cluster {
     }
 }
 
-/// Keeps other tests from taking the ports of a cluster that is down. `rookery dev` releases them when it exits, which it
-/// also does when its last node stops. A thread waits for that exit and claims the ports until its handle is dropped.
+/// Keeps other tests from taking the ports of a cluster that is down. `rookery dev` exits when its last node stops, and
+/// that releases the ports. A thread waits for that exit and claims the ports until its handle is dropped.
 fn claim_ports_after(dev: &Child, folder: &Path) -> thread::JoinHandle<PortClaims> {
     let layout = Layout::open(folder).expect("the folder exists");
     let configs = (1..=layout.nodes()).filter_map(|id| layout.config(id).ok());
