@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use rookery_base::blocking::{blocking_io, run_blocking};
 use rookery_base::consensus::{Replicated, SnapshotFiles, UnknownCommand};
 use rookery_base::ids::{GroupId, LogIndex};
+use rookery_storage::log::GroupLog;
 use tokio::sync::Notify;
 
 use crate::log_sizes::{LogSizes, Purge};
@@ -64,6 +65,7 @@ pub(crate) struct Machine {
     state: Mutex<Box<dyn Replicated>>,
     applied: Option<LogId>,
     membership: StoredMembership,
+    log: Arc<dyn GroupLog>,
     file: SnapshotFile,
     signals: Arc<Signals>,
     sizes: LogSizes,
@@ -76,6 +78,7 @@ impl Machine {
     pub(crate) fn new(
         group: GroupId,
         state: Box<dyn Replicated>,
+        log: Arc<dyn GroupLog>,
         file: SnapshotFile,
         signals: Arc<Signals>,
         sizes: LogSizes,
@@ -85,6 +88,7 @@ impl Machine {
             state: Mutex::new(state),
             applied: None,
             membership: StoredMembership::default(),
+            log,
             file,
             signals,
             sizes,
@@ -126,6 +130,10 @@ impl Machine {
         })
         .map_err(|error| self.signals.stop(self.group, error.to_string()))?;
         run.drain(..).for_each(|(responder, outcomes)| responder.send(outcomes));
+        // Only other replicas need an entry after it was applied.
+        if self.membership.nodes().count() == 1 {
+            self.log.uncache(LogIndex(applied.index()));
+        }
         if self.sizes.is_due() {
             self.signals.snapshot_due.notify_one();
         }

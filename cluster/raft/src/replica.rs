@@ -109,8 +109,8 @@ impl Replica {
         check_gap(&config, &file)?;
         let signals = Arc::new(Signals::default());
         let sizes = LogSizes::new(config.snapshot_bytes, config.kept_bytes);
-        let (machine, store) =
-            (Machine::new(group, config.machine, file, signals.clone(), sizes), Store::new(config.log.clone()));
+        let machine = Machine::new(group, config.machine, config.log.clone(), file, signals.clone(), sizes);
+        let store = Store::new(config.log.clone());
         let (clock, log, progress) = (node_heartbeats.clock().clone(), config.log, store.progress());
         let network = Network { me, group, peers: peers.clone(), clock, log, progress, signals: signals.clone() };
         let catch_ups = store.catch_ups();

@@ -64,9 +64,9 @@ where
     async fn build(&self) -> Result<(Guard, Store, Machine), StorageError<Types>> {
         let dir = Dir::new();
         let file = SnapshotFile::open(Arc::new(SystemDisk), &dir.0, GroupId(1)).unwrap();
-        let machine =
-            Machine::new(GroupId(1), Box::new(Silent), file, Arc::new(Signals::default()), LogSizes::new(u64::MAX, 0));
         let (log, segments) = (self.0)(&dir.0);
+        let (signals, sizes) = (Arc::new(Signals::default()), LogSizes::new(u64::MAX, 0));
+        let machine = Machine::new(GroupId(1), Box::new(Silent), log.clone(), file, signals, sizes);
         Ok(((segments, dir), Store::new(log), machine))
     }
 }

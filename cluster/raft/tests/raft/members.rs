@@ -1,8 +1,12 @@
 use std::assert_matches;
+use std::path::Path;
+use std::sync::Arc;
 
 use rookery_base::consensus::{Consensus, ProposeError};
-use rookery_base::ids::NodeId;
+use rookery_base::disk::MemDisk;
+use rookery_base::ids::{LogIndex, NodeId};
 use rookery_raft::{InitError, Leader, StartError};
+use rookery_storage::log::{SegmentLog, SegmentLogConfig};
 
 use crate::harness::{Cluster, GROUP, Kept, eventually};
 use crate::ledger::command;
@@ -31,6 +35,22 @@ fn one_node_grows_to_three_and_shrinks_again() {
     cluster.nodes[1].kill();
     cluster.nodes[0].on(async |groups| groups.propose(GROUP, command(1, 1, 2, 0)).await).unwrap();
     assert_eq!(cluster.settled().order.len(), 3);
+}
+
+#[test]
+fn applied_entries_stay_cached_only_if_the_group_has_other_replicas() {
+    for (nodes, is_cached) in [(1, false), (2, true)] {
+        let disk = MemDisk::new(1);
+        let log = SegmentLog::open(Path::new("/log"), Arc::new(disk.clone()), SegmentLogConfig::default()).unwrap();
+        let first = Kept { log: log.group(GROUP), ..Kept::default() };
+        let cluster = Cluster::with(nodes, |node| if node.id == NodeId(1) { first.clone() } else { Kept::default() });
+        for number in 0..5 {
+            cluster.nodes[0].on(async |groups| groups.propose(GROUP, command(1, 1, number, 0)).await).unwrap();
+        }
+        let before = disk.reads();
+        assert_eq!(first.log.read(LogIndex(2), LogIndex(4)).unwrap().len(), 2);
+        assert_eq!(disk.reads() == before, is_cached, "{nodes} nodes");
+    }
 }
 
 #[test]

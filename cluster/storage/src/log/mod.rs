@@ -53,6 +53,8 @@ pub trait GroupLog: Send + Sync + 'static {
     /// The existing entries of `from..to` (exclusive). A wrong checksum gives `InvalidData` with the file and the
     /// record.
     fn read(&self, from: LogIndex, to: LogIndex) -> io::Result<Vec<(LogIndex, Bytes)>>;
+    /// A hint that the entries up to and including `upto` will hardly be read again, and need not be cached.
+    fn uncache(&self, _upto: LogIndex) {}
     /// Removes all entries after `last` (all, if `None`). This is durable before any later append.
     fn truncate_after(&self, last: Option<LogIndex>, durable: Durable);
     /// Removes all entries up to and including `upto`, and saves the Raft layer's log ID of that entry.

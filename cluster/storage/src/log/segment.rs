@@ -388,6 +388,12 @@ impl GroupLog for GroupHandle {
         Ok(out)
     }
 
+    fn uncache(&self, upto: LogIndex) {
+        if let Some(group) = self.shared.state.lock().groups.get_mut(&self.group) {
+            group.cached_from = upto.0 + 1;
+        }
+    }
+
     fn truncate_after(&self, last: Option<LogIndex>, durable: Durable) {
         self.shared.write(durable, |state| {
             let end = last.map_or(0, |last| last.0.saturating_add(1));

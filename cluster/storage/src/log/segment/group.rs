@@ -45,6 +45,8 @@ pub(super) struct Group {
     pub(super) locations: VecDeque<Location>,
     recent: VecDeque<(u64, Bytes)>,
     recent_bytes: usize,
+    /// Earlier entries leave the cache at the next sync.
+    pub(super) cached_from: u64,
 }
 
 /// Where a reader finds an entry.
@@ -82,11 +84,18 @@ impl Group {
         }
     }
 
-    /// Removes the oldest entries from the cache while it has more than `most` bytes. Call this only after a sync,
-    /// because before that an entry may not be readable at its location.
+    /// Index of the oldest entry in the cache.
+    fn first_cached(&self) -> u64 {
+        self.bounds.end - self.recent.len() as u64
+    }
+
+    /// Removes the entries before `cached_from` from the cache, and more while it exceeds `most` bytes. Call this only after a
+    /// sync, because before that an entry may not be readable at its location.
     pub(super) fn forget(&mut self, most: usize) {
-        while self.recent_bytes > most && self.bounds.end - (self.recent.len() as u64) < self.located_end() {
-            let Some((_, bytes)) = self.recent.pop_front() else { return };
+        while (self.recent_bytes > most || self.first_cached() < self.cached_from)
+            && self.first_cached() < self.located_end()
+            && let Some((_, bytes)) = self.recent.pop_front()
+        {
             self.recent_bytes -= cached_bytes(&bytes);
         }
     }
@@ -140,7 +149,7 @@ impl Group {
 
     /// The existing entries of `from..to`.
     pub(super) fn find(&self, from: u64, to: u64) -> Vec<(u64, Found)> {
-        let in_memory = self.bounds.end - self.recent.len() as u64;
+        let in_memory = self.first_cached();
         let wanted = from.max(self.bounds.first)..to.min(self.bounds.end);
         wanted.filter_map(|index| Some((index, self.found(index, in_memory)?))).collect()
     }
