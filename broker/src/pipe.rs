@@ -64,8 +64,10 @@ impl Direction {
         Self { bytes: VecDeque::new(), most, hold, is_closed: false, reader: None, writer: None }
     }
 
-    fn poll_read(&mut self, cx: &Context<'_>, into: &mut ReadBuf<'_>) -> Poll<()> {
+    /// Returns the writer, if it waits. It is woken without the lock, for which it would have to wait again.
+    fn poll_read(&mut self, cx: &Context<'_>, into: &mut ReadBuf<'_>) -> Poll<Option<Waker>> {
         if self.bytes.is_empty() && !self.is_closed {
+            self.free_if_empty();
             self.reader = Some(cx.waker().clone());
             return Poll::Pending;
         }
@@ -75,14 +77,15 @@ impl Direction {
         into.put_slice(&front[..in_front]);
         into.put_slice(&back[..count - in_front]);
         self.bytes.drain(..count);
-        if self.bytes.is_empty() && self.bytes.capacity() > KEPT_BYTES {
-            self.free();
+        // A writer that waits needs the buffer again at once.
+        if self.writer.is_none() {
+            self.free_if_empty();
         }
-        wake(&mut self.writer);
-        Poll::Ready(())
+        Poll::Ready(self.writer.take())
     }
 
-    fn poll_write(&mut self, cx: &Context<'_>, slices: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
+    /// Returns how many bytes it took, and the reader if that waits.
+    fn poll_write(&mut self, cx: &Context<'_>, slices: &[IoSlice<'_>]) -> Poll<io::Result<(usize, Option<Waker>)>> {
         if self.is_closed {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         }
@@ -96,8 +99,7 @@ impl Direction {
         for slice in slices {
             self.bytes.extend(&slice[..slice.len().min(end - self.bytes.len())]);
         }
-        wake(&mut self.reader);
-        Poll::Ready(Ok(count))
+        Poll::Ready(Ok((count, self.reader.take())))
     }
 
     /// Returns how many of the `wanted` bytes fit.
@@ -114,6 +116,12 @@ impl Direction {
         wanted.min(self.bytes.capacity().min(self.most) - len)
     }
 
+    fn free_if_empty(&mut self) {
+        if self.bytes.is_empty() && self.bytes.capacity() > KEPT_BYTES {
+            self.free();
+        }
+    }
+
     fn free(&mut self) {
         self.bytes = VecDeque::new();
         self.hold.force(0);
@@ -121,13 +129,13 @@ impl Direction {
 
     fn close(&mut self) {
         self.is_closed = true;
-        wake(&mut self.reader);
-        wake(&mut self.writer);
+        wake(self.reader.take());
+        wake(self.writer.take());
     }
 }
 
-fn wake(waiting: &mut Option<Waker>) {
-    if let Some(waker) = waiting.take() {
+fn wake(waiting: Option<Waker>) {
+    if let Some(waker) = waiting {
         waker.wake();
     }
 }
@@ -135,7 +143,8 @@ fn wake(waiting: &mut Option<Waker>) {
 impl AsyncRead for Pipe {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let budget = ready!(coop::poll_proceed(cx));
-        ready!(self.reading.lock().poll_read(cx, into));
+        let writer = ready!(self.reading.lock().poll_read(cx, into));
+        wake(writer);
         budget.made_progress();
         Poll::Ready(Ok(()))
     }
@@ -152,9 +161,10 @@ impl AsyncWrite for Pipe {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let budget = ready!(coop::poll_proceed(cx));
-        let written = ready!(self.writing.lock().poll_write(cx, slices));
+        let (written, reader) = ready!(self.writing.lock().poll_write(cx, slices))?;
+        wake(reader);
         budget.made_progress();
-        Poll::Ready(written)
+        Poll::Ready(Ok(written))
     }
 
     fn is_write_vectored(&self) -> bool {

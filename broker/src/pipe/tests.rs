@@ -18,12 +18,23 @@ fn fill(pipe: &mut Pipe) -> usize {
 fn a_buffer_counts_until_it_is_read_or_its_reader_is_gone() {
     let budgets = Budgets::new(0, 1 << 20);
     let (mut near, mut far) = Pipe::pair(MOST, &budgets.of(PAYER));
-    assert_eq!((fill(&mut near), budgets.stats().clients), (MOST, MOST - FREE_BYTES));
+    near.write_all(&vec![7; MOST]).now_or_never().unwrap().unwrap();
+    assert_eq!(budgets.stats().clients, MOST - FREE_BYTES);
     far.read_exact(&mut vec![0; MOST]).now_or_never().unwrap().unwrap();
     assert_eq!((far.reading.lock().bytes.capacity(), budgets.stats().clients), (0, 0));
     fill(&mut near);
     drop(far);
     assert_eq!(budgets.stats().clients, 0);
+}
+
+#[test]
+fn a_buffer_is_kept_for_a_waiting_writer_until_the_reader_waits() {
+    let (mut near, mut far) = Pipe::pair(MOST, &Budgets::unlimited().of(PAYER));
+    assert_eq!(fill(&mut near), MOST);
+    far.read_exact(&mut vec![0; MOST]).now_or_never().unwrap().unwrap();
+    assert_eq!(far.reading.lock().bytes.capacity(), MOST);
+    assert!(far.read_u8().now_or_never().is_none());
+    assert_eq!(far.reading.lock().bytes.capacity(), 0);
 }
 
 #[test]
