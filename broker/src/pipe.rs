@@ -1,7 +1,7 @@
 //! The in-memory connection between a worker and a client inside the node.
 //!
 //! A node may have tens of thousands. Unlike those of `tokio::io::duplex`, their buffers count in the broker's budget, and are
-//! freed when they are empty.
+//! freed when they are idle.
 
 #[cfg(test)]
 mod tests;
@@ -77,8 +77,8 @@ impl Direction {
         into.put_slice(&front[..in_front]);
         into.put_slice(&back[..count - in_front]);
         self.bytes.drain(..count);
-        // A writer that waits needs the buffer again at once.
-        if self.writer.is_none() {
+        // A writer that waits needs the buffer again at once. It gets a smaller one if memory is short.
+        if self.bytes.is_empty() && (self.writer.is_none() || !self.hold.charge().has_plenty(0)) {
             self.free_if_empty();
         }
         Poll::Ready(self.writer.take())

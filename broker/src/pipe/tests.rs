@@ -38,6 +38,17 @@ fn a_buffer_is_kept_for_a_waiting_writer_until_the_reader_waits() {
 }
 
 #[test]
+fn a_busy_pipe_gets_a_smaller_buffer_when_memory_becomes_short() {
+    let budgets = Budgets::new(0, 2 << 20);
+    let (mut near, mut far) = Pipe::pair(MOST, &budgets.of(PAYER));
+    assert_eq!(fill(&mut near), MOST);
+    let mut others = budgets.of(PAYER).hold();
+    others.resize(800 << 10).unwrap();
+    far.read_exact(&mut vec![0; MOST]).now_or_never().unwrap().unwrap();
+    assert_eq!(fill(&mut near), LEAST_BYTES);
+}
+
+#[test]
 fn slow_readers_leave_half_of_their_brokers_share_and_stay_open() {
     let budgets = Budgets::new(0, 4 << 20);
     let mut pipes = Vec::from_iter((0..200).map(|_| Pipe::pair(MOST, &budgets.of(PAYER))));
