@@ -78,10 +78,10 @@ impl Core {
 
     /// Brings its tenant's account up to date after a connection's buffers have changed.
     fn account_for(&mut self, key: ConnKey) {
-        let Some(Buffered { tenant, before, now, sent }) = self.clients.note_buffered(key) else { return };
+        let Some(Buffered { tenant, before, now, untaken, sent }) = self.clients.note_buffered(key) else { return };
         self.tenants[tenant].count_bytes_sent(sent);
         self.tenants.buffered(tenant, before, now);
-        self.overdrafts.note_buffered(self.clock, key, now);
+        self.overdrafts.note_untaken(self.clock, key, untaken);
     }
 
     /// Adds up all buffers again, and frees idle ones. Returns the connections that must end to free memory.
@@ -89,10 +89,13 @@ impl Core {
         let mut holders = Vec::new();
         self.tenants.begin_recount();
         self.clients.kept_by_idle().for_each(|(tenant, bytes)| self.tenants.count_session(tenant, bytes));
-        self.clients.recount(|key, client, buffered, unread| {
-            self.overdrafts.note_buffered(now, key, buffered);
-            holders.extend((buffered > LARGE_BYTES).then_some((client.broker(), key, buffered)));
-            self.tenants.recount_client(client.tenant(), buffered, unread, client.settings());
+        self.clients.recount(|key, client, output, unread| {
+            let session = client.session();
+            let untaken = output + session.queue_memory();
+            self.overdrafts.note_untaken(now, key, untaken);
+            let blocking = untaken + session.large_shared_bytes();
+            holders.extend((blocking > LARGE_BYTES).then_some((client.broker(), key, blocking)));
+            self.tenants.recount_client(client.tenant(), output + session.held_bytes(), unread, client.settings());
             self.tenants.count_session(client.tenant(), client.kept_bytes());
         });
         for (broker, bytes) in self.routes.waiting() {

@@ -21,7 +21,7 @@ use super::room::WaitList;
 use super::routes::{Routes, Waiter};
 use super::{ConnKey, Core, Effect};
 use crate::mqtt::codec::{QoS, ReasonCode};
-use crate::mqtt::session::{CreditTerms, LARGE_BYTES, Marks, Message, Pause};
+use crate::mqtt::session::{CreditTerms, KEPT_OVERHEAD, LARGE_BYTES, Marks, Message, Pause};
 
 /// How often a worker tells the shards what its clients have acknowledged, unless a feed cannot wait. After a crash,
 /// the QoS 1 messages of this time come again.
@@ -148,9 +148,10 @@ fn reports_early(client: &Client) -> bool {
     client.settings().ceilings.has_small_queues && client.session().feed().is_some_and(|feed| feed.has_early_report())
 }
 
-/// The bytes of the messages that are too small for the node's pool of bodies.
+/// The memory of the messages that are too small for the node's pool of bodies.
 fn copied_bytes(stretch: &Stretch) -> usize {
-    stretch.messages.iter().map(|(_, body)| body.len()).filter(|bytes| *bytes <= LARGE_BYTES).sum()
+    let sizes = stretch.messages.iter().map(|(_, body)| body.len());
+    sizes.filter(|bytes| *bytes <= LARGE_BYTES).map(|bytes| bytes + KEPT_OVERHEAD).sum()
 }
 
 impl Core {
@@ -287,7 +288,7 @@ impl Core {
     pub(super) fn is_behind(&mut self, key: ConnKey) -> bool {
         self.clients.connected(key).is_some_and(|(client, output)| {
             self.tenants[client.tenant()].memory_limit().is_some()
-                && output.len() + client.session().queued_bytes() >= LARGE_BYTES
+                && output.len() + client.session().queue_memory() >= LARGE_BYTES
         })
     }
 

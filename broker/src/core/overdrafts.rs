@@ -47,14 +47,14 @@ impl Overdrafts {
         true
     }
 
-    /// So many bytes are buffered for the client now.
+    /// So many bytes wait for the client now.
     #[inline]
-    pub fn note_buffered(&mut self, now: Moment, key: ConnKey, buffered: usize) {
+    pub fn note_untaken(&mut self, now: Moment, key: ConnKey, untaken: usize) {
         let Some(overdraft) = self.by_client.get_mut(&key) else { return };
-        if buffered == 0 {
+        if untaken == 0 {
             self.by_client.remove(&key);
-        } else if overdraft.bytes.amount() > buffered as u64 {
-            overdraft.bytes.set(buffered as u64);
+        } else if overdraft.bytes.amount() > untaken as u64 {
+            overdraft.bytes.set(untaken as u64);
             overdraft.since = now;
         }
     }

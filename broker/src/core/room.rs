@@ -51,7 +51,7 @@ impl Room {
         self.pool.as_ref().map_or(usize::MAX, |pool| pool.room(broker))
     }
 
-    /// Called at each tick with the connections that have more than [`LARGE_BYTES`] buffered. Returns the connections
+    /// Called at each tick with the connections that hold back more than [`LARGE_BYTES`]. Returns the connections
     /// that have freed nothing for [`BLOCKS_AT_MOST`] while their broker had no room for large messages.
     pub fn blockers(&mut self, now: Moment, holders: Vec<(BrokerId, ConnKey, usize)>) -> Vec<ConnKey> {
         let before = std::mem::take(&mut self.holders);

@@ -67,6 +67,8 @@ pub struct Buffered {
     pub before: usize,
     /// Buffered bytes now.
     pub now: usize,
+    /// The part of them that the client has yet to take.
+    pub untaken: usize,
     /// Bytes that its socket took in between.
     pub sent: u64,
 }
@@ -354,8 +356,9 @@ impl Clients {
         let conn = self.conn_mut(key)?;
         let client = conn.client()?;
         let (tenant, now) = (client.tenant(), conn.out.len() + client.session.held_bytes());
+        let untaken = conn.out.len() + client.session.queue_memory();
         let before = mem::replace(&mut conn.accounted, now);
-        Some(Buffered { tenant, before, now, sent: conn.out.taken() })
+        Some(Buffered { tenant, before, now, untaken, sent: conn.out.taken() })
     }
 
     /// The [`Client::kept_bytes`] of the idle clients, which the next [`Clients::recount`] leaves out.
@@ -363,8 +366,8 @@ impl Clients {
         self.table.kept_by_idle()
     }
 
-    /// Frees unused buffers, and marks idle connections. Calls `each` for every client that had no mark, with two numbers of
-    /// bytes: buffered for the client, and received from the client but not parsed.
+    /// Frees unused buffers, and marks idle connections. Calls `each` for every client that had no mark, with the bytes of
+    /// its output, and of the input that is not parsed yet.
     pub fn recount(&mut self, mut each: impl FnMut(ConnKey, &Client, usize, usize)) {
         self.table.mark_idle(|conn| {
             conn.out.shrink();
@@ -372,9 +375,8 @@ impl Clients {
                 client.shrink();
             }
             if let Some(client) = conn.client() {
-                let buffered = conn.out.len() + client.session.held_bytes();
-                each(conn.key, client, buffered, conn.unread.len());
-                conn.accounted = buffered;
+                each(conn.key, client, conn.out.len(), conn.unread.len());
+                conn.accounted = conn.out.len() + client.session.held_bytes();
             }
             Idle::of(conn)
         });

@@ -7,6 +7,7 @@ use rookery_storage::retained::{Record, Source, Stamp, Table, Time};
 
 use super::*;
 use crate::bodies::Bodies;
+use crate::mqtt::session::LARGE_BYTES;
 
 const SIZE: usize = 100_000;
 
@@ -162,10 +163,11 @@ fn sessions_that_stop_reading_hold_a_bounded_amount_beyond_the_limit_and_then_ma
     let holders = Vec::from_iter(stuck.into_iter().filter(|conn| !w.core.outbound(*conn).expect("is open").is_empty()));
     assert_eq!((holders.len(), read(&mut w, reading)), (10, vec![]), "a quarter of the node's budget");
 
+    w.pass(Duration::from_secs(1));
     w.pass(crate::core::room::BLOCKS_AT_MOST);
+    assert!(holders.iter().all(|conn| w.core.closing(*conn)));
     w.pass(Duration::from_secs(1));
     w.settle(Vec::new());
-    assert!(holders.iter().all(|conn| w.core.closing(*conn)));
     assert_eq!(read(&mut w, reading), [1]);
 }
 
@@ -229,6 +231,32 @@ fn a_client_that_blocks_its_brokers_room_is_disconnected_and_one_that_reads_is_n
     w.core.outbound(reading).expect("is open").advance(1000);
     w.pass(crate::core::room::BLOCKS_AT_MOST);
     assert_eq!([stuck, reading].map(|conn| w.core.closing(conn)), [true, false]);
+}
+
+#[test]
+fn unacknowledged_messages_of_a_shared_subscription_block_the_room_only_if_they_are_large() {
+    let (mut w, pool) = world();
+    let members = ["small", "large"].map(|name| w.subscribed(name, &format!("$share/g/{name}"), QoS::AtLeastOnce));
+    publish(&mut w, (0..5).map(|byte| Publish { payload: vec![byte; LARGE_BYTES].into(), ..message("small", 0) }));
+    publish(&mut w, [1, 2, 3].map(|byte| message("large", byte)));
+    assert_eq!((members.map(|conn| read(&mut w, conn).len()), pool.room(B)), ([5, 3], 0));
+    w.pass(Duration::from_secs(1));
+    w.pass(crate::core::room::BLOCKS_AT_MOST);
+    assert_eq!(members.map(|conn| w.core.closing(conn)), [false, true]);
+}
+
+#[test]
+fn tiny_messages_pause_a_feed_by_their_memory_when_its_broker_is_at_its_limit() {
+    let (mut w, _) = world();
+    let mut connect = sessions::durable(false);
+    connect.properties.receive_maximum = std::num::NonZeroU16::new(1);
+    let (conn, _) = w.connecting_as(World::admitted("s"), connect);
+    let effects = w.subscribe(conn, "t", QoS::AtLeastOnce);
+    w.perform(effects);
+    w.core.set_memory_limit(B, Some(MemoryLimit::Node));
+    (0..200).for_each(|_| publish(&mut w, [Publish { payload: "x".into(), ..message("t", 0) }]));
+    let held = w.core.clients.served(conn).expect("is served").session().held_bytes();
+    assert!((LARGE_BYTES / 2..LARGE_BYTES + 1000).contains(&held), "{held} bytes");
 }
 
 #[test]

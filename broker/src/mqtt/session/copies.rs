@@ -37,14 +37,13 @@ impl StoredCopies {
     /// be read from the store.
     pub fn note_publish(&mut self, topic: &str, time: Option<u64>, is_reading: bool) {
         if self.under_way == 0 && !is_reading {
-            self.newest = Default::default();
-        } else {
-            if self.newest[0].len() >= TOPICS {
-                self.newest[1] = std::mem::take(&mut self.newest[0]);
-            }
-            let newest = self.newest[0].entry(name_hash(topic)).or_default();
-            *newest = time.unwrap_or(DIRECT).max(*newest);
+            return self.forget_publishes();
         }
+        if self.newest[0].len() >= TOPICS {
+            self.newest[1] = std::mem::take(&mut self.newest[0]);
+        }
+        let newest = self.newest[0].entry(name_hash(topic)).or_default();
+        *newest = time.unwrap_or(DIRECT).max(*newest);
     }
 
     /// About the memory of the publishes that it remembers.

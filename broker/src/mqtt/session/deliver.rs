@@ -4,9 +4,8 @@
 
 use rookery_base::clock::Moment;
 
-use super::message::KEPT_OVERHEAD;
-use super::message::Kept;
-use super::unacknowledged::{Source, Stage};
+use super::message::{KEPT_OVERHEAD, Kept, LARGE_BYTES};
+use super::unacknowledged::{Entry, Source, Stage};
 use super::{Ending, Message, OutBuffer, Session};
 use crate::mqtt::codec::{PacketId, PublishHead, QoS, ReasonCode, publish_len};
 
@@ -249,15 +248,30 @@ impl Session {
         self.window.queued_bytes + self.jobs.bytes + self.feed().map_or(0, |feed| feed.waiting().1)
     }
 
+    /// The memory of the messages in the queue.
+    pub fn queue_memory(&self) -> usize {
+        self.queued_bytes() + self.queued() * KEPT_OVERHEAD
+    }
+
     /// The memory of all messages that it holds for the client.
     pub fn held_bytes(&self) -> usize {
         let for_copies = self.feed().map_or(0, |feed| feed.copies.bytes());
-        self.queued_bytes() + self.queued() * KEPT_OVERHEAD + self.shared_bytes() + for_copies
+        self.queue_memory() + self.shared_bytes() + for_copies
     }
 
     /// The part of that for unacknowledged messages of shared subscriptions.
     pub fn shared_bytes(&self) -> usize {
         self.window.unacknowledged.kept_bytes()
+    }
+
+    /// The bytes of their large parts, which the node's pool of bodies holds.
+    pub fn large_shared_bytes(&self) -> usize {
+        if self.shared_bytes() <= LARGE_BYTES {
+            return 0;
+        }
+        let kept = self.window.unacknowledged.iter().filter_map(Entry::kept);
+        let parts = kept.flat_map(|kept| [kept.message.payload.len(), kept.message.properties.len()]);
+        parts.filter(|bytes| *bytes > LARGE_BYTES).sum()
     }
 }
 

@@ -17,8 +17,8 @@ use crate::mqtt::codec::{
 /// A payload or a list of properties of more bytes is *large*. A node holds it once, and only if it has room. Each
 /// connection may hold this much whatever the budgets say.
 pub const LARGE_BYTES: usize = 16 << 10;
-/// About the memory of a [`Kept`] message besides its texts and its payload, bytes.
-pub(super) const KEPT_OVERHEAD: usize = 200;
+/// About the memory of a queued message besides its texts and its payload, bytes.
+pub const KEPT_OVERHEAD: usize = 200;
 
 /// Identifies a message among the recent ones, so that a trace can follow it across nodes. Numbers repeat after 65,535.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -45,7 +45,7 @@ pub use group::GroupDelivery;
 pub use handshakes::{Handshakes, Remembering};
 pub use internal::{CLAIM, LINK, POSITION};
 pub use jobs::{Departure, JobOrder, JobRules, JobSource, TakenJob};
-pub use message::{DedupKey, Handshake, HandshakeKey, LARGE_BYTES, Message, WillKey};
+pub use message::{DedupKey, Handshake, HandshakeKey, KEPT_OVERHEAD, LARGE_BYTES, Message, WillKey};
 pub use out_buffer::{OutBuffer, SHARE_FROM};
 pub use publish::Incoming;
 pub use rate::Rates;

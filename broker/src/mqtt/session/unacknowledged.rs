@@ -134,7 +134,7 @@ impl Unacknowledged {
         self.0.existing()?.entries.get_mut(at)
     }
 
-    /// The only way to change an entry's source. Returns the former one.
+    /// Changes an entry's source, and with it [`Unacknowledged::kept_bytes`]. Returns the former one.
     pub fn replace_source(&mut self, id: PacketId, source: Source) -> Option<Source> {
         let added = source.kept_bytes();
         let former = std::mem::replace(&mut self.get_mut(id)?.source, source);
