@@ -186,7 +186,7 @@ pub struct Gates {
 
 impl Gates {
     /// Whether work of the broker has to wait at the gate. If so, returns by how much the gate is overfull.
-    #[inline]
+    #[inline(always)]
     pub fn closed(&self, gate: GateId, broker: BrokerId) -> Option<usize> {
         if self.passing == Passing::First || Mutant::AdmitEverything.is_on() {
             return None;

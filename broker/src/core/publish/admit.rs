@@ -19,15 +19,21 @@ fn for_each_counted(origin: &Origin, plan: &Plan, message: &Message<'_>, mut eac
     if message.will.is_some() || origin.source == Source::Node {
         return;
     }
-    plan.shards().iter().copied().for_each(&mut each);
+    for route in plan.shards() {
+        each(*route);
+    }
     // QoS 0 takes no commit on the other routes, and is dropped if a node does not keep up (R10).
     if message.qos == QoS::AtMostOnce {
         return;
     }
     let routes = plan.routes();
     let replicas = plan.replica_routes.as_ref().map_or(&[][..], ReplicaRoutes::routes);
-    routes.iter().copied().filter(|route| !plan.is_for_bystanders(*route)).for_each(&mut each);
-    replicas.iter().copied().filter(|route| !routes.contains(route)).for_each(each);
+    for route in routes.iter().filter(|route| !plan.is_for_bystanders(**route)) {
+        each(*route);
+    }
+    for route in replicas.iter().filter(|route| !routes.contains(route)) {
+        each(*route);
+    }
 }
 
 impl Core {

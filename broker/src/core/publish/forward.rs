@@ -108,6 +108,7 @@ impl Core {
     }
 
     /// The number of the acknowledgement for the client's current publish.
+    #[inline(always)]
     fn next_ack(&mut self, now: Moment, key: ConnKey, forwarded: Option<Forwarded<'_>>) -> u64 {
         let Some(client) = self.clients.active(key) else { return 0 };
         if let Some(how) = forwarded {

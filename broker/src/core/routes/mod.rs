@@ -249,6 +249,7 @@ impl Routes {
     }
 
     /// Tells `waiter` once the `appended` message is accepted. `shared`: it is for members of shared subscriptions.
+    #[inline(always)]
     pub fn await_appended(&mut self, route: RouteIndex, appended: Appended, waiter: Waiter, shared: bool) {
         self.at_mut(route).await_appended(appended, waiter, shared);
     }

@@ -184,6 +184,7 @@ impl Queues {
 
     /// Tells `waiter` when the message `appended` last is accepted. `shared`: it is for members of shared
     /// subscriptions.
+    #[inline(always)]
     pub fn await_appended(&mut self, appended: Appended, waiter: Waiter, shared: bool) {
         if let Some(chunk) = self.last_chunk(appended) {
             chunk.waiters.push(waiter);

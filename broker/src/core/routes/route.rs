@@ -254,6 +254,7 @@ impl Route {
     }
 
     /// See [`super::Routes::await_appended`].
+    #[inline(always)]
     pub fn await_appended(&mut self, appended: Appended, waiter: Waiter, shared: bool) {
         self.waiting.await_appended(appended, waiter, shared);
     }

@@ -74,6 +74,7 @@ impl PendingAcks {
     }
 
     /// Adds a publish that `waiting` destinations have yet to accept.
+    #[inline(always)]
     pub fn push(&mut self, packet_id: PacketId, qos: QoS, reason: ReasonCode, waiting: u16, now: Moment) {
         let pending = Pending { packet_id, qos, reason, waiting, needed: 0, held: false, since: now };
         self.counted += usize::from(pending.counts());

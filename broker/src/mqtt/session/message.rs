@@ -205,6 +205,7 @@ impl<'a> Message<'a> {
     }
 
     /// A stored message, to be written to the same client.
+    #[inline(always)]
     pub(super) fn of_kept(kept: &'a Kept, expiry: Option<u32>) -> Self {
         let stored = &*kept.message;
         Self {
@@ -312,6 +313,7 @@ impl<'a> Message<'a> {
     }
 
     /// One client's copy of it for the queue.
+    #[inline(always)]
     pub(super) fn keep(&mut self, now: Moment, qos: QoS, retain: bool, ids: &[u32]) -> Kept {
         let share = self.share.clone();
         Kept { message: self.stored(), since: now, qos, ids: ids.into(), retain, share }
@@ -321,11 +323,15 @@ impl<'a> Message<'a> {
         if let Some(stored) = &self.stored {
             return stored.clone();
         }
-        let properties = self.shared_properties.clone().unwrap_or_else(|| {
-            let mut properties = BytesMut::with_capacity(self.properties.len());
-            self.properties.copy_to(&mut properties);
-            properties.freeze()
-        });
+        let properties = match &self.shared_properties {
+            Some(shared) => shared.clone(),
+            None if self.properties.is_empty() => Bytes::new(),
+            None => {
+                let mut properties = BytesMut::with_capacity(self.properties.len());
+                self.properties.copy_to(&mut properties);
+                properties.freeze()
+            }
+        };
         let stored = Arc::new(Stored {
             topic: self.topic.into(),
             qos: self.qos,

@@ -106,6 +106,7 @@ impl Session {
     }
 
     /// The client has given its last answer to a delivery. Tells the message's source.
+    #[inline(always)]
     fn finish(&mut self, packet_id: PacketId, reason: ReasonCode) {
         let Some(entry) = self.window.unacknowledged.remove(packet_id) else { return };
         match (entry.source, &mut self.window.feed) {

@@ -118,6 +118,7 @@ impl SendWindow {
     }
 
     /// Takes a packet identifier for a PUBLISH that is about to be sent.
+    #[inline(always)]
     pub fn begin(&mut self, qos: QoS, source: Source) -> PacketId {
         let id = self.take_id();
         self.unacknowledged.push(id, Stage::Sent(qos), source);
@@ -135,10 +136,26 @@ impl SendWindow {
         self.feed.iter_mut().for_each(|feed| feed.shrink());
     }
 
-    /// The next free identifier. Identifiers are used in a ring that is larger than the window, so the search ends. It
-    /// compares with the identifiers in use only once for each stretch of free ones.
+    /// The next free identifier. It compares with the identifiers in use only once for each stretch of free ones.
+    #[inline(always)]
     fn take_id(&mut self) -> PacketId {
-        while self.clear == 0 || self.feed.is_some() && is_of_feed(self.next) {
+        if !self.is_next_free() {
+            self.find_free_ids();
+        }
+        self.clear -= 1;
+        let id = self.next;
+        self.next = following(id);
+        id
+    }
+
+    fn is_next_free(&self) -> bool {
+        self.clear > 0 && !(self.feed.is_some() && is_of_feed(self.next))
+    }
+
+    /// Identifiers are used in a ring that is larger than the window, so the search ends.
+    #[cold]
+    fn find_free_ids(&mut self) {
+        while !self.is_next_free() {
             if self.feed.is_some() && is_of_feed(self.next) {
                 (self.next, self.clear) = (FIRST_BESIDE_FEED, 0);
             }
@@ -151,10 +168,6 @@ impl SendWindow {
                 None => self.clear = u16::MAX,
             }
         }
-        self.clear -= 1;
-        let id = self.next;
-        self.next = following(id);
-        id
     }
 }
 
