@@ -23,7 +23,7 @@ use rookery_base::quota::{Holder, reserve};
 use rookery_shard::footprint::Stored;
 use rookery_shard::worker_api::Owner;
 
-pub use self::charge::{Charge, FREE_BYTES, Hold, NoMemory};
+pub use self::charge::{Charge, FREE_BYTES, Hold, KEPT_BYTES, NoMemory};
 pub use self::shares::Holders;
 use self::shares::Shares;
 use self::stored::StoredShares;

@@ -22,8 +22,6 @@ pub const MAX_MESSAGE_BYTES: usize = MAX_PACKET_BYTES + (64 << 10);
 /// Most bytes of control frames that wait in the library. If there are more, only the last ping is answered
 /// (RFC 6455 §5.5.3).
 pub(crate) const CONTROL_BYTES: usize = 1 << 10;
-/// A buffer for output is kept for the next messages if it has at most so many bytes.
-pub const KEPT_BYTES: usize = 4 << 10;
 /// The error of a read at a frame without a mask (RFC 6455 §5.1). Paho for Python does not mask its pongs. So the library
 /// must accept frames without a mask, and this stream refuses all of them but empty pongs.
 pub const UNMASKED: io::ErrorKind = io::ErrorKind::InvalidInput;
@@ -249,11 +247,7 @@ impl<S: AsyncWrite + Unpin> Measured<S> {
                 }
             }
         }
-        self.written = 0;
-        if self.output.capacity() > KEPT_BYTES {
-            self.output = Vec::new();
-        }
-        self.output.clear();
+        (self.output, self.written) = (Vec::new(), 0);
         if std::mem::take(&mut self.waiting) > 0 {
             // It holds less than before.
             let _ = self.settle();
@@ -376,6 +370,15 @@ mod tests {
         let mut all = vec![0; 64 << 10];
         tokio::try_join!(stalled.flush(), far.read_exact(&mut all)).unwrap();
         assert_eq!(budgets.stats().clients, 0);
+    }
+
+    #[tokio::test]
+    async fn an_idle_stream_keeps_no_buffer() {
+        let (near, _far) = duplex(4096);
+        let mut stream = Measured::new(near, &Budgets::unlimited().of(Payer::Cluster));
+        stream.push(false, &[0; 3000]).unwrap();
+        stream.flush().await.unwrap();
+        assert_eq!(stream.output.capacity(), 0);
     }
 
     #[tokio::test]

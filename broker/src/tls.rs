@@ -17,20 +17,27 @@ use std::task::{Context, Poll, Waker, ready};
 use rustls::{CommonState, ServerConfig};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use self::records::{Records, UNFINISHED_BYTES};
+use self::records::Records;
 pub use self::unsent::UnsentRecords;
 use self::unsent::{Part, SHORT_WRITE_BYTES};
 use crate::rare::Rare;
 
 /// Most bytes in one read, and most plain bytes in one write.
 const MOST_BYTES: usize = 64 << 10;
-/// A read asks for this many bytes beyond the end of an unfinished record, even if the caller wants fewer. No budget counts what
-/// the caller does not take.
+/// A read asks for this many bytes beyond the end of an unfinished record, even if the caller wants fewer.
 const READ_AHEAD_BYTES: usize = 2 << 10;
+/// Room for the last record's overhead, an alert and a key update, bytes.
+const SPARE_BYTES: usize = 1 << 10;
 
-thread_local! {
-    /// Also large enough for a write in the smallest records, whose overhead adds a half.
-    static BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; UNFINISHED_BYTES + MOST_BYTES]);
+/// Lends the thread's buffer, with at least so many bytes. A thread that only performs handshakes needs few.
+fn with_buffer<T>(bytes: usize, work: impl FnOnce(&mut [u8]) -> T) -> T {
+    thread_local! {
+        static BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+    }
+    BUFFER.with_borrow_mut(|buffer| {
+        buffer.resize(bytes.max(buffer.len()), 0);
+        work(buffer)
+    })
 }
 
 /// TLS over `S`. What is written may need a flush.
@@ -88,9 +95,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TlsStream<S> {
 
     /// Reads from the socket once.
     fn poll_records(&mut self, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        BUFFER.with_borrow_mut(|buffer| {
-            let at = self.records.unfinished();
-            let most = into.remaining().max(self.records.missing() + READ_AHEAD_BYTES).min(MOST_BYTES);
+        let at = self.records.unfinished();
+        let most = into.remaining().max(self.records.missing() + READ_AHEAD_BYTES).min(MOST_BYTES);
+        with_buffer(at + most, |buffer| {
             let mut fresh = ReadBuf::new(&mut buffer[at..at + most]);
             ready!(Pin::new(&mut self.socket).poll_read(cx, &mut fresh))?;
             let read @ 1.. = fresh.filled().len() else { return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into())) };
@@ -122,7 +129,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TlsStream<S> {
 
     /// Sends the records of `plain`, see [`Records::encrypt`]. Nothing may be unsent.
     fn send(&mut self, cx: &mut Context<'_>, plain: Option<&[u8]>) -> io::Result<()> {
-        BUFFER.with_borrow_mut(|buffer| {
+        // The overhead of the smallest records adds a half.
+        with_buffer(2 * plain.map_or(0, <[u8]>::len) + SPARE_BYTES, |buffer| {
             let end = self.records.encrypt(plain, buffer)?;
             let written = write_some(&mut self.socket, cx, &buffer[..end])?;
             self.records.unsent = buffer[written..end].to_vec();

@@ -14,6 +14,8 @@ use crate::tls::UnsentRecords;
 /// What a connection with a credential may hold outside of its payer's share, bytes. So small packets and requests take
 /// no lock of the node, and pass even if the share is used up. The limits of connections bound these bytes.
 pub const FREE_BYTES: usize = 8 << 10;
+/// A connection keeps an empty buffer for the next messages if it has at most so many bytes.
+pub const KEPT_BYTES: usize = 4 << 10;
 
 /// The budget has no room. The connection must end, or its request must be refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -8,7 +8,7 @@ use rustls::unbuffered::{ConnectionState, EncodeError, UnbufferedStatus};
 use rustls::{CommonState, Error, InvalidMessage, ServerConfig};
 
 /// Most bytes of an unfinished record, or of the records of an unfinished handshake message.
-pub(super) const UNFINISHED_BYTES: usize = 64 << 10;
+const UNFINISHED_BYTES: usize = 64 << 10;
 
 pub(super) struct Records {
     tls: UnbufferedServerConnection,

@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::Wake;
+
+use futures_util::task::ArcWake;
 
 use crate::mailbox::Mailbox;
 
@@ -82,14 +83,10 @@ impl Alarm {
     }
 }
 
-impl Wake for Alarm {
-    fn wake(self: Arc<Self>) {
-        self.wake_by_ref();
-    }
-
-    fn wake_by_ref(self: &Arc<Self>) {
-        if !self.has_rung.swap(true, Ordering::AcqRel) {
-            self.mailbox.post_woken(self.slot);
+impl ArcWake for Alarm {
+    fn wake_by_ref(alarm: &Arc<Self>) {
+        if !alarm.has_rung.swap(true, Ordering::AcqRel) {
+            alarm.mailbox.post_woken(alarm.slot);
         }
     }
 }

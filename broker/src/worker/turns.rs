@@ -7,9 +7,10 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures_util::task::waker_ref;
 use parking_lot::Mutex;
 use rookery_base::clock::Moment;
 use rookery_base::ids::WorkerId;
@@ -58,7 +59,6 @@ pub(crate) struct Turns {
 struct Served {
     connection: Connection,
     alarm: Arc<Alarm>,
-    waker: Waker,
 }
 
 /// Sends ticks to the core, and publishes its counters.
@@ -206,8 +206,9 @@ impl Turns {
         self.shared.config.progress.fetch_add(1, Ordering::Relaxed);
         // An old key may name the slot's next connection, which finds nothing to do.
         let Some(entry) = self.connections.get_mut(slot as usize) else { return };
-        let Some(Served { connection, alarm, waker }) = entry else { return };
-        if connection.poll(&self.shared, is_woken && alarm.reset(), &mut Context::from_waker(waker)).is_ready() {
+        let Some(Served { connection, alarm }) = entry else { return };
+        let has_rung = is_woken && alarm.reset();
+        if connection.poll(&self.shared, has_rung, &mut Context::from_waker(&waker_ref(alarm))).is_ready() {
             *entry = None;
         }
     }
@@ -216,8 +217,7 @@ impl Turns {
     pub(super) fn adopt(&mut self, key: ConnKey, incoming: Incoming) {
         let (slot, alarm) = (key.index as usize, Alarm::new(key.index, self.shared.mailbox()));
         self.connections.resize_with(self.connections.len().max(slot + 1), || None);
-        let (connection, waker) = (Connection::new(key, incoming), Waker::from(alarm.clone()));
-        self.connections[slot] = Some(Served { connection, alarm, waker });
+        self.connections[slot] = Some(Served { connection: Connection::new(key, incoming), alarm });
         self.ready.woken.push_back(key.index);
     }
 

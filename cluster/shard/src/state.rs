@@ -108,21 +108,19 @@ pub(super) struct Record {
     /// claim.
     pub(super) asked: Epoch,
     /// Claimants that lost, oldest first.
-    pub(super) gone: Vec<Claimant>,
+    pub(super) gone: Box<[Claimant]>,
 }
 
 impl Record {
     /// The record of a client that was free.
     pub(super) fn new(claim: Claim, epoch: Epoch) -> Self {
-        Self { held: Held { claim, epoch }, waiting: None, asked: Epoch(0), gone: Vec::new() }
+        Self { held: Held { claim, epoch }, waiting: None, asked: Epoch(0), gone: Box::default() }
     }
 
     /// Remembers that `who` lost. Forgets the oldest beyond [`GONE_MEMORY`].
     pub(super) fn lost(&mut self, who: Claimant) {
-        if self.gone.len() == GONE_MEMORY {
-            self.gone.remove(0);
-        }
-        self.gone.push(who);
+        let kept = &self.gone[usize::from(self.gone.len() == GONE_MEMORY)..];
+        self.gone = kept.iter().copied().chain([who]).collect();
     }
 }
 

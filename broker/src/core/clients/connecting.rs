@@ -8,12 +8,13 @@ use rookery_base::clock::Moment;
 use rookery_base::ids::{BrokerId, Nonce, WorkerId};
 use rookery_shard::worker_api::cut;
 
-use super::connection::{ClaimedWill, Claiming, Phase, Resuming};
+use super::connection::{ClaimedWill, Claiming, Conn, Introduction, Phase, Resuming};
 use super::{Client, Clients};
 use crate::core::keys::ConnKey;
 use crate::core::view::{Admitted, Applicant, AuthRequest, Passed};
 use crate::mqtt::codec::{Connect, Packet, ReasonCode, Version, encode};
 use crate::mqtt::session::Tolerance;
+use crate::rare::Rare;
 
 /// A connection's phase, as far as it matters for ending the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,7 +58,7 @@ impl Clients {
         Some(match &conn.phase {
             Phase::Greeting(_) => Progress::Greeting,
             Phase::Active(_) => Progress::Active,
-            Phase::Closing => Progress::Over,
+            Phase::Closing | Phase::Releasing(_) => Progress::Over,
             Phase::Authenticating(_) | Phase::Queued(_) | Phase::Claiming(_) | Phase::Resuming(_) => {
                 conn.connect().map_or(Progress::Over, |connect| Progress::Connecting(connect.version))
             }
@@ -66,7 +67,7 @@ impl Clients {
 
     /// Whether the connection closes once its output is written.
     pub fn is_closing(&self, key: ConnKey) -> bool {
-        self.conn(key).is_none_or(|conn| matches!(conn.phase, Phase::Closing))
+        self.conn(key).is_none_or(Conn::is_closing)
     }
 
     /// Whether the client has sent DISCONNECT.
@@ -84,14 +85,14 @@ impl Clients {
     /// See [`AuthRequest::proxy_certified`].
     pub fn certified_by_proxy(&mut self, key: ConnKey, name: Arc<str>) {
         if let Some(conn) = self.conn_mut(key) {
-            conn.certified.get_or_insert_default().by_proxy = Some(name);
+            conn.introduction.made().proxy_certified = Some(name);
         }
     }
 
     /// See [`AuthRequest::is_default`].
     pub fn named_by_default(&mut self, key: ConnKey) {
         if let Some(conn) = self.conn_mut(key) {
-            conn.is_default = true;
+            conn.introduction.made().is_default = true;
         }
     }
 
@@ -99,7 +100,7 @@ impl Clients {
     pub fn applicant(&self, key: ConnKey) -> Option<Applicant> {
         let conn = self.conn(key)?;
         let admitted = match &conn.phase {
-            Phase::Closing => return None,
+            Phase::Closing | Phase::Releasing(_) => return None,
             Phase::Greeting(admitted) => admitted.as_deref(),
             Phase::Queued(queued) => Some(&queued.admitted),
             Phase::Claiming(claiming) => Some(&claiming.admitted),
@@ -107,13 +108,13 @@ impl Clients {
         };
         let client = admitted.map(|it| &*it.client).or(conn.connect().map(|it| it.client_id.as_str()));
         let (broker, client) = (admitted.map(|it| it.broker), cut(client.unwrap_or_default()));
-        Some(Applicant { from: conn.from, server_name: conn.server_name.clone(), broker, client })
+        Some(Applicant { from: conn.from, server_name: conn.introduction.server_name.clone(), broker, client })
     }
 
     /// The client showed these certificates in the TLS handshake.
     pub fn certified(&mut self, key: ConnKey, certificates: Arc<[Bytes]>) {
         if let Some(conn) = self.conn_mut(key) {
-            conn.certified.get_or_insert_default().certificates = Some(certificates);
+            conn.introduction.made().certificates = Some(certificates);
         }
     }
 
@@ -145,18 +146,19 @@ impl Clients {
             conn.phase = Phase::Authenticating(Box::new(connect));
             return Some(Credentials::Checked(admitted));
         }
-        conn.presence = conn.server_name.as_ref().map(|_| Arc::new(()));
-        let certified = conn.certified.take().map(|it| *it).unwrap_or_default();
+        let mut unknown = Introduction::default();
+        let known = conn.introduction.existing().unwrap_or(&mut unknown);
+        known.presence = known.server_name.as_ref().map(|_| Arc::new(()));
         let request = AuthRequest {
-            server_name: conn.server_name.clone(),
-            is_default: conn.is_default,
-            proxy_certified: certified.by_proxy,
+            server_name: known.server_name.clone(),
+            is_default: known.is_default,
+            proxy_certified: known.proxy_certified.take(),
             is_http: false,
-            presence: conn.presence.clone(),
+            presence: known.presence.clone(),
             client_id: connect.client_id.clone(),
             user_name: connect.user_name.clone(),
             password: connect.password.clone(),
-            certificates: certified.certificates,
+            certificates: known.certificates.take(),
             from: conn.from,
         };
         conn.phase = Phase::Authenticating(Box::new(Connect { password: None, ..connect }));
@@ -176,7 +178,7 @@ impl Clients {
         let conn = self.conn(key)?;
         let (connect, mut read) = (conn.connect()?, BytesMut::new());
         encode(&Packet::Connect(Box::new(connect.clone())), connect.version, &mut read).ok()?;
-        read.extend_from_slice(&conn.unread);
+        read.extend_from_slice(conn.unread());
         Some(Passed {
             admitted,
             from: conn.from,
@@ -192,7 +194,9 @@ impl Clients {
             Phase::Queued(queued) => Some((conn.key, &queued.admitted)),
             Phase::Claiming(claiming) => Some((conn.key, &claiming.admitted)),
             Phase::Resuming(resuming) => Some((conn.key, resuming.client().admitted())),
-            Phase::Greeting(_) | Phase::Authenticating(_) | Phase::Active(_) | Phase::Closing => None,
+            Phase::Greeting(_) | Phase::Authenticating(_) | Phase::Active(_) | Phase::Closing | Phase::Releasing(_) => {
+                None
+            }
         });
         waiting.filter(|(_, it)| it.broker == broker).map(|(key, it)| (key, it.clone())).collect()
     }
@@ -212,7 +216,7 @@ impl Clients {
         let conn = self.conn_mut(key)?;
         match mem::replace(&mut conn.phase, Phase::Closing) {
             Phase::Authenticating(connect) => {
-                conn.presence = None;
+                conn.end_check();
                 let claiming = Claiming { connect, admitted, nonce, will, since: now };
                 conn.phase = Phase::Claiming(Box::new(claiming));
                 conn.watched = watched;
@@ -263,7 +267,7 @@ impl Clients {
 
     /// Whether the connection releases its claim once its output is flushed.
     pub fn is_releasing(&self, key: ConnKey, nonce: Nonce) -> bool {
-        self.conn(key).is_some_and(|conn| conn.releasing == Some(nonce))
+        self.conn(key).is_some_and(|conn| matches!(conn.phase, Phase::Releasing(its) if its == nonce))
     }
 
     /// The authentication result of a connection that waits for its claim.
@@ -328,7 +332,7 @@ impl Clients {
         if let Some(conn) = self.conn_mut(key) {
             conn.write(version, connack);
             let owner = (client.broker(), client.id().clone());
-            conn.phase = Phase::Active(client);
+            (conn.phase, conn.introduction) = (Phase::Active(client), Rare::default());
             self.served.insert(owner, key);
         }
     }
@@ -337,7 +341,7 @@ impl Clients {
     /// is flushed.
     pub fn retire(&mut self, key: ConnKey, flush_first: bool) -> Remains {
         let Some(conn) = self.conn_mut(key) else { return Remains::Nothing };
-        conn.unread = BytesMut::new();
+        conn.unread = None;
         let buffered = mem::take(&mut conn.accounted);
         let (remains, nonce) = match mem::replace(&mut conn.phase, Phase::Closing) {
             Phase::Claiming(claiming) => {
@@ -352,12 +356,16 @@ impl Clients {
                 let nonce = resuming.client().nonce();
                 (Remains::Resuming(resuming, buffered), nonce)
             }
+            releasing @ Phase::Releasing(_) => {
+                conn.phase = releasing;
+                return Remains::Nothing;
+            }
             Phase::Greeting(_) | Phase::Authenticating(_) | Phase::Queued(_) | Phase::Closing => {
                 return Remains::Nothing;
             }
         };
         if flush_first {
-            conn.releasing = Some(nonce);
+            conn.phase = Phase::Releasing(nonce);
         } else {
             self.claims.remove(&nonce);
         }

@@ -14,6 +14,7 @@ use crate::core::tenants::Lacking;
 use crate::core::view::{Admitted, Transport};
 use crate::mqtt::codec::{Connect, PacketType, packet_len};
 use crate::mqtt::session::{OutBuffer, Tolerance};
+use crate::rare::{Empty, Rare};
 
 /// Bytes of acknowledgements and other answers that may wait for a client, above the limit for messages: about one
 /// turn's worth.
@@ -28,12 +29,8 @@ const LISTENED_BYTES: usize = 4 << 10;
 pub(super) struct Conn {
     pub key: ConnKey,
     pub from: SocketAddr,
-    pub server_name: Option<Arc<str>>,
-    /// Until the CONNECT comes.
-    pub certified: Option<Box<Certified>>,
-    /// See [`AuthRequest`](crate::core::AuthRequest) for these two.
-    pub is_default: bool,
-    pub presence: Option<Arc<()>>,
+    /// Until the client is served.
+    pub introduction: Rare<Introduction>,
     /// Set if the CONNACK does not come at once. The worker then reads the socket, to notice if the client hangs up.
     pub listens: bool,
     pub transport: Transport,
@@ -42,7 +39,7 @@ pub(super) struct Conn {
     pub tolerance: Tolerance,
     pub opened: Moment,
     /// An incomplete packet, or packets that arrived while nothing was read from the client.
-    pub unread: BytesMut,
+    pub unread: Option<Box<BytesMut>>,
     pub out: OutBuffer,
     /// The bytes of this connection in its tenant's account.
     pub accounted: usize,
@@ -54,17 +51,22 @@ pub(super) struct Conn {
     pub left: bool,
     /// Whether its shard makes client events for it.
     pub watched: bool,
-    /// The claim that is released once the output is flushed or the socket is closed.
-    pub releasing: Option<Nonce>,
     pub phase: Phase,
 }
 
-/// What a TLS handshake has shown about the client.
+/// What is known of a client apart from its CONNECT. See [`AuthRequest`](crate::core::AuthRequest) for the fields.
 #[derive(Debug, Default)]
-pub(super) struct Certified {
+pub(super) struct Introduction {
+    pub server_name: Option<Arc<str>>,
+    pub is_default: bool,
     pub certificates: Option<Arc<[Bytes]>>,
-    /// The name in a certificate that a proxy has verified.
-    pub by_proxy: Option<Arc<str>>,
+    pub proxy_certified: Option<Arc<str>>,
+    pub presence: Option<Arc<()>>,
+}
+
+impl Empty for Introduction {
+    const EMPTY: &'static Self =
+        &Self { server_name: None, is_default: false, certificates: None, proxy_certified: None, presence: None };
 }
 
 /// The phase of a connection.
@@ -84,6 +86,8 @@ pub(super) enum Phase {
     Active(Box<Client>),
     /// The last bytes are being flushed.
     Closing,
+    /// The same, and this claim is released once they are, or the socket is closed.
+    Releasing(Nonce),
 }
 
 #[derive(Debug)]
@@ -171,27 +175,44 @@ impl Conn {
         server_name: Option<Arc<str>>,
         transport: Transport,
     ) -> Self {
+        let mut introduction = Rare::<Introduction>::default();
+        if server_name.is_some() {
+            introduction.made().server_name = server_name;
+        }
         Self {
             key,
             from,
-            server_name,
-            is_default: false,
-            certified: None,
-            presence: None,
+            introduction,
             listens: false,
             transport,
             is_local: false,
             tolerance: Tolerance::Both,
             opened: now,
-            unread: BytesMut::new(),
+            unread: None,
             out: OutBuffer::default(),
             accounted: 0,
             dirty: false,
             blocked_on: None,
             left: false,
             watched: false,
-            releasing: None,
             phase: Phase::Greeting(None),
+        }
+    }
+
+    /// Whether it closes once its output is written.
+    pub fn is_closing(&self) -> bool {
+        matches!(self.phase, Phase::Closing | Phase::Releasing(_))
+    }
+
+    /// The input that is not parsed yet.
+    pub fn unread(&self) -> &[u8] {
+        self.unread.as_deref().map_or(&[], |unread| unread)
+    }
+
+    /// Nobody waits for the check of its credential any more.
+    pub fn end_check(&mut self) {
+        if let Some(introduction) = self.introduction.existing() {
+            introduction.presence = None;
         }
     }
 
@@ -202,7 +223,7 @@ impl Conn {
             Phase::Queued(queued) => Some(&queued.connect),
             Phase::Claiming(claiming) => Some(&claiming.connect),
             Phase::Resuming(resuming) => Some(&resuming.connect),
-            Phase::Greeting(_) | Phase::Active(_) | Phase::Closing => None,
+            Phase::Greeting(_) | Phase::Active(_) | Phase::Closing | Phase::Releasing(_) => None,
         }
     }
 
@@ -211,16 +232,19 @@ impl Conn {
         match &self.phase {
             Phase::Active(client) => Some(client),
             Phase::Resuming(resuming) => Some(&resuming.client),
-            Phase::Greeting(_) | Phase::Authenticating(_) | Phase::Queued(_) | Phase::Claiming(_) | Phase::Closing => {
-                None
-            }
+            Phase::Greeting(_)
+            | Phase::Authenticating(_)
+            | Phase::Queued(_)
+            | Phase::Claiming(_)
+            | Phase::Closing
+            | Phase::Releasing(_) => None,
         }
     }
 
     /// The client, if it is served, has nothing buffered, and waits for no part of the cluster.
     pub fn idle_client(&self) -> Option<&Client> {
         let Phase::Active(client) = &self.phase else { return None };
-        let has_bytes = self.out.len() + self.unread.len() + client.session().held_bytes() > 0;
+        let has_bytes = self.out.len() + self.unread().len() + client.session().held_bytes() > 0;
         let waits = self.blocked_on.is_some() || client.waits() || client.session().unanswered_since().is_some();
         (!has_bytes && !waits && !client.has_unconfirmed()).then_some(client)
     }
@@ -233,9 +257,12 @@ impl Conn {
                 let waits = self.blocked_on.is_some() || client.waits();
                 serving && !waits && client.pending_answers() < PENDING_ANSWERS
             }
-            Phase::Authenticating(_) | Phase::Queued(_) | Phase::Claiming(_) | Phase::Resuming(_) | Phase::Closing => {
-                false
-            }
+            Phase::Authenticating(_)
+            | Phase::Queued(_)
+            | Phase::Claiming(_)
+            | Phase::Resuming(_)
+            | Phase::Closing
+            | Phase::Releasing(_) => false,
         }
     }
 
@@ -243,9 +270,9 @@ impl Conn {
     /// at a packet that counts even if the client has left.
     pub fn listens(&self) -> bool {
         if self.blocked_on == Some(FOR_TURN) && matches!(self.phase, Phase::Active(_)) {
-            return self.unread.len() < LISTENED_BYTES && has_only_requests(&self.unread);
+            return self.unread().len() < LISTENED_BYTES && has_only_requests(self.unread());
         }
-        self.listens && self.connect().is_some() && self.unread.is_empty()
+        self.listens && self.connect().is_some() && self.unread().is_empty()
     }
 
     /// Whether too many answers wait because the client reads too slowly. Then nothing is read from the client.

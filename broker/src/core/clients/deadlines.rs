@@ -93,7 +93,7 @@ pub const TOO_MANY_AT_ONCE: Ending = Ending::with(ReasonCode::SERVER_BUSY, "too 
 /// How long a CONNECT may wait for its turn, and then for its claim. If the client has sent more, the end of its socket
 /// cannot be seen, so it may have given up long ago.
 pub(super) fn longest_wait(conn: &Conn) -> Duration {
-    if conn.unread.is_empty() { CLAIM_TIMEOUT_IN_STORM } else { CLAIM_TIMEOUT }
+    if conn.unread().is_empty() { CLAIM_TIMEOUT_IN_STORM } else { CLAIM_TIMEOUT }
 }
 
 /// A new reason here must also keep the connection from being marked as idle, or be a time in its mark.
@@ -121,7 +121,7 @@ fn overdue(conn: &Conn, now: Moment, wall: UnixMillis, serving: bool) -> Option<
             return late
                 .then_some(Ending::with(ReasonCode::SERVER_UNAVAILABLE, "the session could not be resumed in time"));
         }
-        Phase::Closing => return None,
+        Phase::Closing | Phase::Releasing(_) => return None,
         Phase::Active(client) => client,
     };
     if client.admitted().expires.is_some_and(|at| at <= wall) {

@@ -32,9 +32,10 @@ impl Clients {
             Phase::Queued(queued) => (Some(queued.admitted.broker), of_acl(&queued.admitted.acl)),
             Phase::Claiming(claiming) => (Some(claiming.admitted.broker), of_acl(&claiming.admitted.acl)),
             Phase::Resuming(resuming) => (Some(resuming.client().broker()), 0),
-            Phase::Closing => return None,
+            Phase::Closing | Phase::Releasing(_) => return None,
         };
-        Some(Holding { broker, bytes: conn.unread.capacity() + remembered + conn.connect().map_or(0, bytes_of) })
+        let unread = conn.unread.as_ref().map_or(0, |unread| unread.capacity());
+        Some(Holding { broker, bytes: unread + remembered + conn.connect().map_or(0, bytes_of) })
     }
 }
 

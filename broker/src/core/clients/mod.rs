@@ -96,7 +96,7 @@ impl Clients {
     /// Removes a connection whose socket is gone. [`Clients::retire`] must come first.
     pub fn remove(&mut self, key: ConnKey) {
         if let Some(conn) = self.conn(key) {
-            if let Some(nonce) = conn.releasing {
+            if let Phase::Releasing(nonce) = conn.phase {
                 self.claims.remove(&nonce);
             }
             self.table.remove(key.index as usize);
@@ -198,7 +198,7 @@ impl Clients {
                 Phase::Resuming(resuming) => &mut resuming.client_mut().admitted,
                 Phase::Queued(queued) => &mut queued.admitted,
                 Phase::Claiming(claiming) => &mut claiming.admitted,
-                Phase::Greeting(_) | Phase::Authenticating(_) | Phase::Closing => return,
+                Phase::Greeting(_) | Phase::Authenticating(_) | Phase::Closing | Phase::Releasing(_) => return,
             };
             if admitted.broker == broker {
                 admitted.reconfigure(settings);
@@ -226,15 +226,16 @@ impl Clients {
             Phase::Active(client) => Some(client.tenant()),
             _ => None,
         };
-        Some((mem::take(&mut conn.unread), tenant))
+        Some((conn.unread.take().map_or_else(BytesMut::new, |unread| *unread), tenant))
     }
 
     /// Keeps bytes that were not parsed, unless the connection is closing.
     pub fn keep_unread(&mut self, key: ConnKey, unread: BytesMut) {
         if let Some(conn) = self.conn_mut(key)
-            && !matches!(conn.phase, Phase::Closing)
+            && !conn.is_closing()
+            && !unread.is_empty()
         {
-            conn.unread = if unread.is_empty() { BytesMut::new() } else { unread };
+            conn.unread = Some(Box::new(unread));
         }
     }
 
@@ -375,7 +376,7 @@ impl Clients {
                 client.shrink();
             }
             if let Some(client) = conn.client() {
-                each(conn.key, client, conn.out.len(), conn.unread.len());
+                each(conn.key, client, conn.out.len(), conn.unread().len());
                 conn.accounted = conn.out.len() + client.session.held_bytes();
             }
             Idle::of(conn)

@@ -56,7 +56,8 @@ impl Clients {
             }
             other => other,
         };
-        (conn.presence, conn.listens) = (None, true);
+        conn.end_check();
+        conn.listens = true;
         self.mark_dirty(key);
     }
 

@@ -90,7 +90,7 @@ pub struct Registry {
 #[derive(Debug)]
 struct Connection {
     key: ClaimKey,
-    by: Claimant,
+    incarnation: Incarnation,
     worker: WorkerId,
     owner: Option<Owner>,
     claim: Claim,
@@ -98,6 +98,12 @@ struct Connection {
     can_rest: bool,
     /// The session that came with the grant, until the worker asks for it.
     resumption: Option<Box<Resumption>>,
+}
+
+impl Connection {
+    fn claimant(&self, nonce: Nonce) -> Claimant {
+        Claimant { incarnation: self.incarnation, nonce }
+    }
 }
 
 #[derive(Debug)]
@@ -142,7 +148,7 @@ impl Registry {
     pub fn holder(&self, nonce: Nonce) -> Option<(Claimant, WorkerId)> {
         self.connections.get(&nonce).map(|connection| match &connection.claim {
             Claim::Granted(claim) => (claim.grant.by, connection.worker),
-            Claim::Pending(_) => (connection.by, connection.worker),
+            Claim::Pending(_) => (connection.claimant(nonce), connection.worker),
         })
     }
 
@@ -187,7 +193,10 @@ impl Registry {
         let claim = Box::new(PendingClaim::new(now, request));
         self.pending.add(broker, nonce, claim.timer());
         let claim = Claim::Pending(claim);
-        self.connections.insert(nonce, Connection { key, by, worker, owner, claim, can_rest, resumption: None }.into());
+        self.connections.insert(
+            nonce,
+            Connection { key, incarnation: by.incarnation, worker, owner, claim, can_rest, resumption: None }.into(),
+        );
         let propose = self.propose_claim(by);
         self.with_timer(release.into_iter().chain(propose))
     }
@@ -199,7 +208,16 @@ impl Registry {
         self.reused_by.insert(grant.by.nonce, by.nonce);
         self.connections.insert(
             by.nonce,
-            Connection { key, by, worker, owner: None, claim, can_rest: true, resumption: None }.into(),
+            Connection {
+                key,
+                incarnation: by.incarnation,
+                worker,
+                owner: None,
+                claim,
+                can_rest: true,
+                resumption: None,
+            }
+            .into(),
         );
         let event = ClaimEvent::Granted { broker, client, nonce: by.nonce, epoch: grant.epoch, session: None };
         Action::PostNow(worker, event)
@@ -208,11 +226,9 @@ impl Registry {
     /// The connection has ended. Its claim rests, unless it leaves a session or a will, or another connection has
     /// claimed the client ID.
     pub fn release(&mut self, now: Moment, key: ClaimKey, nonce: Nonce, epoch: Epoch, leave: Leave) -> Vec<Action> {
-        let Some(Connection { by, worker, claim, can_rest, .. }) = self.connections.get(&nonce).map(Box::as_ref) else {
-            return Vec::new();
-        };
-        let (by, worker, can_rest) = (*by, *worker, *can_rest);
-        let (grant, contested, renewal) = match claim {
+        let Some(connection) = self.connections.get(&nonce) else { return Vec::new() };
+        let (by, worker, can_rest) = (connection.claimant(nonce), connection.worker, connection.can_rest);
+        let (grant, contested, renewal) = match &connection.claim {
             Claim::Granted(GrantedClaim { grant, contested, renewal }) => (*grant, *contested, *renewal),
             Claim::Pending(_) => (Grant { by, epoch }, false, Renewal::NotNeeded),
         };
@@ -236,7 +252,7 @@ impl Registry {
     /// The connection has ended without knowing of a grant.
     pub fn abandon(&mut self, key: &ClaimKey, nonce: Nonce) -> Vec<Action> {
         let Some(connection) = self.connections.get(&nonce).filter(|it| it.key == *key) else { return Vec::new() };
-        let by = connection.by;
+        let by = connection.claimant(nonce);
         let action = match &connection.claim {
             Claim::Pending(claim) => Some(Action::GiveUp(claim.given_up(key, by))),
             Claim::Granted(GrantedClaim { grant, renewal, .. }) => {
@@ -304,7 +320,7 @@ impl Registry {
             return Vec::new();
         }
         let grant = Grant { by, epoch };
-        let Some(connection) = self.connections.get_mut(&by.nonce).filter(|it| it.by == by) else {
+        let Some(connection) = self.connections.get_mut(&by.nonce).filter(|it| it.incarnation == by.incarnation) else {
             // The connection has ended.
             let leave = Leave::untouched(session);
             return Vec::from_iter(self.start_release(key, grant, leave, Urgency::Now, Renewal::NotNeeded));
@@ -366,7 +382,7 @@ impl Registry {
     pub fn set_incarnation(&mut self, incarnation: Option<Incarnation>) -> Vec<Action> {
         self.incarnation = incarnation;
         self.resting.retain(|grant| Some(grant.by.incarnation) == incarnation);
-        let all = self.connections.values().map(|connection| connection.by);
+        let all = self.connections.iter().map(|(nonce, connection)| connection.claimant(*nonce));
         let void: Vec<Claimant> = all.filter(|by| Some(by.incarnation) != incarnation).collect();
         let mut actions = Vec::new();
         for by in void {
@@ -426,7 +442,7 @@ impl Registry {
     }
 
     fn remove(&mut self, by: Claimant) -> Option<Connection> {
-        if self.connections.get(&by.nonce)?.by != by {
+        if self.connections.get(&by.nonce)?.incarnation != by.incarnation {
             return None;
         }
         let connection = self.connections.remove(&by.nonce)?;

@@ -8,9 +8,8 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf as _, BytesMut};
-use rookery_broker::budgets::{Charge, FREE_BYTES, Hold, NoMemory};
+use rookery_broker::budgets::{Charge, FREE_BYTES, Hold, KEPT_BYTES, NoMemory};
 use rookery_broker::core::{Admitted, Transport};
-use rookery_broker::measured::KEPT_BYTES;
 use rookery_broker::mqtt::codec::{
     Connack, Connect, DecodeError, Disconnect, EncodeError, MAX_PACKET, Packet, ReasonCode, Sender, Version, decode,
     encode, packet_len, split,

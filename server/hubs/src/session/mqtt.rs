@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use rookery_base::text::prefix;
-use rookery_broker::measured::KEPT_BYTES;
+use rookery_broker::budgets::KEPT_BYTES;
 use rookery_broker::mqtt::codec::{
     Ack, Connack, Disconnect, Forwardable, MessageProperties, Packet, PacketId, Publish, PublishHead, PublishRef, QoS,
     ReasonCode, Sender, Suback, Unsuback, Version, decode, encode, encode_publish, encode_within, split,

@@ -132,7 +132,9 @@ impl Registry {
     /// The claim of `by`, if it is pending.
     pub(super) fn pending_claim(&mut self, by: Claimant) -> Option<&mut PendingClaim> {
         match self.connections.get_mut(&by.nonce)?.as_mut() {
-            Connection { by: it, claim: Claim::Pending(claim), .. } if *it == by => Some(&mut **claim),
+            Connection { incarnation, claim: Claim::Pending(claim), .. } if *incarnation == by.incarnation => {
+                Some(&mut **claim)
+            }
             _ => None,
         }
     }
@@ -186,7 +188,8 @@ impl Registry {
             Ok(Outcome::Granted { epoch, .. }) => return self.granted(now, key, by, epoch, None),
             Ok(Outcome::GrantedSession { epoch, session }) => return self.granted(now, key, by, epoch, Some(session)),
             Ok(Outcome::GrantedResumed { epoch, session, resumption }) => {
-                if let Some(connection) = self.connections.get_mut(&by.nonce).filter(|it| it.by == by)
+                if let Some(connection) =
+                    self.connections.get_mut(&by.nonce).filter(|it| it.incarnation == by.incarnation)
                     && matches!(connection.claim, Claim::Pending(_))
                 {
                     connection.resumption = Some(resumption);
@@ -240,12 +243,12 @@ impl Registry {
 
     /// The timer of a pending claim has expired.
     pub(super) fn repeat_or_refuse(&mut self, now: Moment, nonce: Nonce) -> Vec<Action> {
-        let Some(Connection { key, by, claim: Claim::Pending(claim), .. }) =
+        let Some(Connection { key, incarnation, claim: Claim::Pending(claim), .. }) =
             self.connections.get_mut(&nonce).map(Box::as_mut)
         else {
             return Vec::new();
         };
-        let (by, before) = (*by, claim.timer());
+        let (by, before) = (Claimant { incarnation: *incarnation, nonce }, claim.timer());
         if claim.patient {
             claim.deadline = claim.deadline.max(self.pending.moves_until.min(claim.since + CLAIM_TIMEOUT_IN_STORM));
         }

@@ -11,8 +11,10 @@ impl Registry {
     /// A worker reports about a watched connection, before it releases the claim. A broker's proposals keep their
     /// order, so the shard has the report before the release.
     pub fn report(&mut self, nonce: Nonce, report: Report) -> Vec<Action> {
-        let Some(Connection { key, by, .. }) = self.connections.get(&nonce).map(Box::as_ref) else { return Vec::new() };
-        let (key, incarnation) = (key.clone(), by.incarnation);
+        let Some(Connection { key, incarnation, .. }) = self.connections.get(&nonce).map(Box::as_ref) else {
+            return Vec::new();
+        };
+        let (key, incarnation) = (key.clone(), *incarnation);
         let proposal = Proposal::Report { key: key.clone(), nonce, report };
         self.reporting += 1;
         vec![Action::Propose(Request {
@@ -26,10 +28,10 @@ impl Registry {
 
     /// A connection reports what it has done with its session's queue, also before it releases the claim.
     pub fn progress(&mut self, nonce: Nonce, epoch: Epoch, progress: Progress) -> Vec<Action> {
-        let Some(Connection { key, by, worker, .. }) = self.connections.get(&nonce).map(Box::as_ref) else {
+        let Some(Connection { key, incarnation, worker, .. }) = self.connections.get(&nonce).map(Box::as_ref) else {
             return Vec::new();
         };
-        let (key, incarnation, purpose) = (key.clone(), by.incarnation, Purpose::Progress(*worker, nonce));
+        let (key, incarnation, purpose) = (key.clone(), *incarnation, Purpose::Progress(*worker, nonce));
         let urgency = if progress.retained_queued.is_some() { Urgency::CanWait } else { Urgency::Now };
         let proposal = Proposal::Progress { key: key.clone(), nonce, epoch, progress: progress.into() };
         vec![Action::Propose(Request { incarnation, key, proposal, urgency, purpose })]
