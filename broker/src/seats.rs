@@ -76,6 +76,8 @@ impl Drop for Counted {
 pub struct Seats {
     most: usize,
     taken: AtomicUsize,
+    /// The bytes that are left for [`Seat::hold`].
+    memory: AtomicUsize,
     by_worker: Box<[AtomicUsize]>,
     by_source: Arc<Tally>,
 }
@@ -84,15 +86,18 @@ pub struct Seats {
 #[derive(Debug)]
 pub struct Seat {
     seats: Arc<Seats>,
-    worker: usize,
+    worker: u32,
+    bytes: u32,
     counted: Option<Counted>,
 }
 
 impl Seats {
-    /// `most` seats, spread over `workers` workers, and up to `per_source` of them (at least 1) for each source.
-    pub fn new(workers: usize, most: usize, per_source: usize) -> Arc<Self> {
+    /// `most` seats, spread over `workers` workers, and up to `per_source` of them (at least 1) for each source. Together
+    /// they can hold `memory` bytes.
+    pub fn new(workers: usize, most: usize, per_source: usize, memory: usize) -> Arc<Self> {
         let by_worker = (0..workers).map(|_| AtomicUsize::new(0)).collect();
-        Arc::new(Self { most, taken: AtomicUsize::new(0), by_worker, by_source: Tally::new(per_source.max(1)) })
+        let by_source = Tally::new(per_source.max(1));
+        Arc::new(Self { most, taken: AtomicUsize::new(0), memory: memory.into(), by_worker, by_source })
     }
 
     /// Takes a seat at the worker with the fewest connections; `None` if all seats are taken.
@@ -102,7 +107,7 @@ impl Seats {
         let one_more = |taken| (taken < self.most).then_some(taken + 1);
         self.taken.try_update(Ordering::Relaxed, Ordering::Relaxed, one_more).ok()?;
         connections.fetch_add(1, Ordering::Relaxed);
-        Some(Seat { seats: self.clone(), worker, counted: None })
+        Some(Seat { seats: self.clone(), worker: worker as u32, bytes: 0, counted: None })
     }
 
     /// How many seats are taken.
@@ -114,7 +119,19 @@ impl Seats {
 impl Seat {
     /// The index of the seat's worker.
     pub fn worker(&self) -> usize {
-        self.worker
+        self.worker as usize
+    }
+
+    /// Holds at least `bytes` of the memory for connections from now on; `false` if too little is left.
+    #[must_use]
+    pub fn hold(&mut self, bytes: usize) -> bool {
+        let more = bytes.saturating_sub(self.bytes as usize);
+        let fits =
+            self.seats.memory.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(more)).is_ok();
+        if fits {
+            self.bytes += more as u32;
+        }
+        fits
     }
 
     /// Counts the seat for `source`; `false` if the source has reached its bound.
@@ -127,7 +144,8 @@ impl Seat {
 
 impl Drop for Seat {
     fn drop(&mut self) {
-        self.seats.by_worker[self.worker].fetch_sub(1, Ordering::Relaxed);
+        self.seats.memory.fetch_add(self.bytes as usize, Ordering::Relaxed);
+        self.seats.by_worker[self.worker()].fetch_sub(1, Ordering::Relaxed);
         self.seats.taken.fetch_sub(1, Ordering::Relaxed);
     }
 }
@@ -142,7 +160,7 @@ mod tests {
 
     #[test]
     fn the_worker_with_the_fewest_connections_gets_the_next() {
-        let seats = Seats::new(2, 4, 4);
+        let seats = Seats::new(2, 4, 4, 0);
         let first = seats.take().unwrap();
         let second = seats.take().unwrap();
         assert_eq!((first.worker(), second.worker()), (0, 1));
@@ -157,8 +175,18 @@ mod tests {
     }
 
     #[test]
+    fn a_seat_holds_the_most_that_it_was_given_until_it_is_dropped() {
+        let seats = Seats::new(1, 9, 9, 10);
+        let [mut first, mut second] = [(); 2].map(|()| seats.take().unwrap());
+        assert_eq!([3, 7, 5, 11].map(|bytes| first.hold(bytes)), [true, true, true, false]);
+        assert_eq!([4, 3].map(|bytes| second.hold(bytes)), [false, true]);
+        drop(first);
+        assert_eq!([11, 10].map(|bytes| second.hold(bytes)), [false, true]);
+    }
+
+    #[test]
     fn a_source_has_its_share_and_no_more() {
-        let seats = Seats::new(1, 9, 2);
+        let seats = Seats::new(1, 9, 2, 0);
         let settled = |address| {
             let mut seat = seats.take().unwrap();
             seat.settle(source(address)).then_some(seat)
@@ -176,7 +204,7 @@ mod tests {
 
     #[test]
     fn sources_that_have_none_are_forgotten() {
-        let seats = Seats::new(1, 1000, 1);
+        let seats = Seats::new(1, 1000, 1, 0);
         for n in 0..100_u8 {
             let mut seat = seats.take().unwrap();
             assert!(seat.settle(Source::of([192, 0, 2, n].into())));

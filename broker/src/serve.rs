@@ -37,7 +37,7 @@ enum End {
     Offended,
 }
 
-/// What the core holds for a connection, in the node's budgets.
+/// What the core and TLS hold of a connection's input, in the node's budgets.
 struct Memory {
     /// `None` while it is too little to count.
     hold: Option<Hold>,
@@ -46,7 +46,7 @@ struct Memory {
 
 impl Memory {
     /// Brings the budgets up to date. Returns whether the connection may stay.
-    fn settle(&mut self, shared: &Shared, key: ConnKey, cx: &Context<'_>) -> bool {
+    fn settle(&mut self, shared: &Shared, key: ConnKey, incoming: &Incoming, cx: &Context<'_>) -> bool {
         let Some(Holding { broker, bytes }) = shared.core.borrow().holding(key) else { return true };
         let Some(payer) = broker.map(Payer::Broker) else {
             let stays = |hold: &mut Hold| hold.resize(bytes).is_ok() && hold.charge().poll_evicted(cx).is_pending();
@@ -57,6 +57,8 @@ impl Memory {
         {
             hold.charge().authenticate(payer);
         }
+        // Before a credential, all that is read counts anyway.
+        let bytes = bytes + incoming.tls_input_bytes();
         if bytes <= FREE_BYTES {
             self.hold = None;
             return true;
@@ -217,7 +219,7 @@ fn turn(
 ) -> Poll<End> {
     let mut messages = 0;
     while messages < READS_PER_TURN * MESSAGES_PER_READ {
-        if !memory.settle(shared, key, cx) {
+        if !memory.settle(shared, key, incoming, cx) {
             shared.step(Input::NoMemory { conn: key });
         }
         // A device may send CONNECT and PUBLISH, and close its socket without waiting. Then the CONNACK cannot be
@@ -235,7 +237,10 @@ fn turn(
         match incoming.poll_read(cx, &mut buffer[..most]) {
             Poll::Pending => {
                 *awaits_input = true;
-                return idle();
+                // The read may have brought part of a TLS record, which the next pass counts.
+                if is_broken || incoming.tls_input_bytes() == 0 {
+                    return idle();
+                }
             }
             Poll::Ready(Ok(Read::Filled(n))) => {
                 messages += MESSAGES_PER_READ;

@@ -81,6 +81,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TlsStream<S> {
         self.records.state()
     }
 
+    /// The memory of an unfinished record, and of plain bytes that the caller has yet to take.
+    pub fn input_bytes(&self) -> usize {
+        self.records.unfinished() + self.unread.capacity()
+    }
+
     /// The socket.
     pub fn get_mut(&mut self) -> &mut S {
         &mut self.socket

@@ -71,6 +71,12 @@ impl Movable {
         self.seat.settle(source)
     }
 
+    /// See [`Seat::hold`].
+    #[must_use]
+    pub fn hold(&mut self, bytes: usize) -> bool {
+        self.seat.hold(bytes)
+    }
+
     /// Takes the socket out of the current runtime.
     pub fn park(&mut self) -> io::Result<()> {
         if let Some(socket) = self.socket.take() {
@@ -287,6 +293,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Incoming<S> {
             Self::Tcp(_) | Self::Ws(_) | Self::Local(_) => None,
         }?;
         Some(shown.iter().map(|certificate| Bytes::copy_from_slice(certificate)).collect())
+    }
+
+    /// See [`TlsStream::input_bytes`].
+    pub fn tls_input_bytes(&self) -> usize {
+        match self {
+            Self::Tls(tls) => tls.input_bytes(),
+            Self::Wss(ws) => ws.get_ref().get_ref().input_bytes(),
+            Self::Tcp(_) | Self::Ws(_) | Self::Local(_) => 0,
+        }
     }
 
     /// Starts the pings of a WebSocket, if a client with this keep-alive needs them.

@@ -285,7 +285,8 @@ pub const FIELDS: &[Field] = &[
         default: "100000",
         doc: "Maximum number of client connections to this node. More are closed at once and counted. Each needs a \
               file descriptor, and the node needs some for itself, so raise the process's limit (`LimitNOFILE`) too. \
-              The default is at most one connection for each 16 KiB of `limits.memory_mib`.",
+              By default, connections also get at most a sixth of `limits.memory_mib`: 3 KiB each, \
+              plus 4 KiB with TLS and 8 KiB for a hub.",
     },
     Field {
         key: "limits.connections_per_address",

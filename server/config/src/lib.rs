@@ -43,7 +43,7 @@ pub use field::{Field, Kind, MAX_LISTED, Section};
 pub use flags::Flags;
 pub use ingest::IngestConfig;
 pub use key_source::{BadKeySource, KeySource};
-pub use limits::{LimitsConfig, TransferLimits};
+pub use limits::{CONNECTION_BYTES, HUB_CONNECTION_BYTES, LimitsConfig, TLS_CONNECTION_BYTES, TransferLimits};
 pub use listeners::{ListenersConfig, TlsFiles};
 pub use log::{LogConfig, LogFormat};
 pub use memory::fit as fit_memory;

@@ -19,8 +19,12 @@ const FROM_MEMORY: [&str; 7] = [
 ];
 /// The memory besides that for transfers has so many parts. The parts that no limit gets are for the program and its caches.
 const PARTS: usize = 64;
-/// What an idle connection over TCP takes, bytes.
-const CONNECTION_BYTES: usize = 3 << 10;
+/// What an idle connection over TCP or WebSocket takes, bytes.
+pub const CONNECTION_BYTES: usize = 3 << 10;
+/// What TLS adds to that, bytes.
+pub const TLS_CONNECTION_BYTES: usize = 4 << 10;
+/// What a hub adds to that, bytes.
+pub const HUB_CONNECTION_BYTES: usize = 8 << 10;
 /// The least budget, bytes.
 const LEAST_BYTES: usize = 16 << 20;
 /// The least for transfers, bytes. With it, an ingest can take the largest request.
@@ -52,6 +56,8 @@ pub struct LimitsConfig {
     pub memory: Option<usize>,
     /// `limits.connections`.
     pub connections: usize,
+    /// Bytes for all idle connections. `None` if `limits.connections` is set: then only their number is limited.
+    pub connection_memory: Option<usize>,
     /// `limits.connections_per_address`.
     pub connections_per_address: usize,
     /// `limits.buffer_mib`, in bytes.
@@ -87,6 +93,7 @@ impl LimitsConfig {
         Ok(Self {
             memory: Some(bytes("limits.memory_mib")?).filter(|bytes| *bytes > 0),
             connections: values.integer("limits.connections")? as usize,
+            connection_memory: None,
             connections_per_address: values.integer("limits.connections_per_address")? as usize,
             sys_interval: match values.integer("limits.sys_interval")? {
                 0 => None,
@@ -113,6 +120,9 @@ impl LimitsConfig {
         let parts = |count: usize| (count * part).max(LEAST_BYTES);
         self.recent = self.recent.min(parts(4) / 2);
         self.checks = self.checks.min(2 * part).max(LEAST_BYTES / 4);
+        let [connections_are_unset, ..] = self.unset;
+        let largest = CONNECTION_BYTES + TLS_CONNECTION_BYTES + HUB_CONNECTION_BYTES;
+        self.connection_memory = connections_are_unset.then(|| parts(12).min(self.connections * largest));
         let limits = [
             (&mut self.connections, parts(12) / CONNECTION_BYTES),
             (&mut self.buffers, parts(8)),
@@ -146,9 +156,8 @@ impl LimitsConfig {
     /// The sum of all limits, in bytes.
     pub fn total(&self) -> usize {
         let budgets = [self.buffers, self.clients, self.sessions, self.unauthenticated, self.retained, self.transfers];
-        budgets
-            .into_iter()
-            .fold(self.connections * CONNECTION_BYTES + 2 * self.recent + self.checks, usize::saturating_add)
+        let connections = self.connection_memory.unwrap_or(self.connections * CONNECTION_BYTES);
+        budgets.into_iter().fold(connections + 2 * self.recent + self.checks, usize::saturating_add)
     }
 }
 
@@ -170,6 +179,15 @@ mod tests {
         assert_eq!(within(&[], 1024 * MIB), (57_344, [112, 112, 28, 84, 128]));
         assert_eq!(within(&[], usize::MAX), (100_000, [2048, 4096, 256, 2048, 2048]));
         assert_eq!(within(&[("ROOKERY_LIMITS_BUFFER_MIB", "2048")], 64 * MIB), (5461, [2048, 16, 16, 16, 64]));
+    }
+
+    #[test]
+    fn connections_have_a_budget_of_bytes_unless_their_number_is_set() {
+        let memory = |set: Option<&str>| {
+            let set = set.map(|value| ("ROOKERY_LIMITS_CONNECTIONS".into(), value.into()));
+            Config::load(None, set, &Flags::default()).unwrap().limits.within(1024 * MIB).connection_memory
+        };
+        assert_eq!([None, Some("50000")].map(memory), [Some(168 * MIB), None]);
     }
 
     #[test]

@@ -12,7 +12,7 @@ use rookery_broker::budgets::Budgets;
 use rookery_broker::core::{Applicant, Attempt, Transport};
 use rookery_broker::transport::Movable;
 use rookery_broker::{Counted, Mail, Seats, Source, Tally};
-use rookery_config::Network;
+use rookery_config::{HUB_CONNECTION_BYTES, Network};
 use tokio::io::unix::AsyncFd;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout, timeout_at};
@@ -23,7 +23,7 @@ use super::naming::Names;
 use super::proxy::read_header;
 use super::records::Hello;
 use super::tls::ClientTls;
-use super::{Bounds, Failure, ListenerStats, Refusal, Visit, Visits, Workers, bind, bytes_of, setting};
+use super::{Bounds, Failure, ListenerStats, Refusal, Visit, Visits, Workers, bind, bytes_of, idle_bytes_of, setting};
 use crate::refusals;
 
 /// Most connections that are accepted at once and posted together before other tasks run.
@@ -150,7 +150,10 @@ impl Listener {
         if self.proxies.as_ref().is_some_and(|known| !known.iter().any(|network| network.contains(from.ip()))) {
             return Err(Refusal::ProxySource.into());
         }
-        let seat = self.seats.take().ok_or(Refusal::Connections)?;
+        let mut seat = self.seats.take().ok_or(Refusal::Connections)?;
+        if !seat.hold(idle_bytes_of(self.transport)) {
+            return Err(Refusal::Memory.into());
+        }
         let worker = seat.worker();
         let charge = self.budgets.unauthenticated(bytes_of(self.transport));
         let accepted = Accepted { worker, socket: Movable::parked(socket, seat, charge), from, handshake: None };
@@ -243,6 +246,9 @@ impl Listener {
         match shaken {
             Shaken::Mqtt(arrived) => self.workers.post(worker, Vec::from_iter(self.adopt(arrived, &caller, spent))),
             Shaken::Http(mut visit) => {
+                if visit.is_for_hub() && !visit.socket().hold(idle_bytes_of(self.transport) + HUB_CONNECTION_BYTES) {
+                    return self.count(&Refusal::Memory.into(), &caller);
+                }
                 self.stats.lock().handed_over += u64::from(!caller.is_counted);
                 let from = caller.from;
                 let caller = Caller { is_counted: true, ..caller };

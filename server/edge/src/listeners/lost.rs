@@ -31,6 +31,10 @@ impl Lost {
             Self::Failed(Failure::Gone) => return None,
             Self::Tls(error) => return Some(of_tls(error)),
             Self::Refused(Refusal::Connections) => (Kind::CONNECTIONS, "the node has reached limits.connections"),
+            Self::Refused(Refusal::Memory) => (
+                Kind::CONNECTIONS,
+                "the node has no memory for more connections: add memory, or set limits.connections",
+            ),
             Self::Refused(Refusal::Address) => {
                 (Kind::CONNECTIONS, "the address has reached limits.connections_per_address")
             }

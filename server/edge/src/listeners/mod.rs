@@ -38,7 +38,7 @@ use rookery_base::limits::CONNECT_DEADLINE;
 use rookery_broker::budgets::{Budgets, HTTP_BYTES, SOCKET_BYTES, TLS_BYTES};
 use rookery_broker::core::Transport;
 use rookery_broker::{Mail, Mailbox, Seats, Tally};
-use rookery_config::{LimitsConfig, ListenersConfig, Network, why_not};
+use rookery_config::{CONNECTION_BYTES, LimitsConfig, ListenersConfig, Network, TLS_CONNECTION_BYTES, why_not};
 use tokio::io::unix::AsyncFd;
 use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
@@ -64,6 +64,8 @@ const _: () = assert!(2 * MAX_HANDSHAKES_PER_ADDRESS < MAX_HANDSHAKES);
 pub struct Bounds {
     /// Connections at all listeners together, handshakes included; more are closed at once and counted.
     pub connections: usize,
+    /// Memory for those connections while they are idle.
+    pub connection_memory: usize,
     /// Connections from one source address (IPv6: from one /64).
     pub per_address: usize,
     /// Handshakes in progress at one listener.
@@ -84,13 +86,22 @@ impl Bounds {
         let handshakes_per_address = handshakes * MAX_HANDSHAKES_PER_ADDRESS / MAX_HANDSHAKES;
         let per_address = limits.connections_per_address;
         let waiting_bytes = limits.unauthenticated / 4;
-        Self { per_address, handshakes, handshakes_per_address, waiting_bytes, ..Self::new(limits.connections) }
+        let connection_memory = limits.connection_memory.unwrap_or(usize::MAX);
+        Self {
+            connection_memory,
+            per_address,
+            handshakes,
+            handshakes_per_address,
+            waiting_bytes,
+            ..Self::new(limits.connections)
+        }
     }
 
     /// A limit of `connections`, which a single address may use up, and the constants of this file.
     pub fn new(connections: usize) -> Self {
         Self {
             connections,
+            connection_memory: usize::MAX,
             per_address: connections,
             handshakes: MAX_HANDSHAKES,
             handshakes_per_address: MAX_HANDSHAKES_PER_ADDRESS,
@@ -201,7 +212,7 @@ impl Listeners {
         budgets: &Arc<Budgets>,
         threads: &Handle,
     ) -> io::Result<Self> {
-        let seats = Seats::new(workers.count(), bounds.connections, bounds.per_address);
+        let seats = Seats::new(workers.count(), bounds.connections, bounds.per_address, bounds.connection_memory);
         let handshakes = Tally::new(bounds.handshakes_per_address);
         let proxies: Arc<[Network]> = config.proxy_from.clone().into();
         let mut stats = Counters::default();
@@ -306,6 +317,14 @@ fn bytes_of(transport: Transport) -> usize {
         Transport::Tls => SOCKET_BYTES + TLS_BYTES,
         Transport::Ws => SOCKET_BYTES + HTTP_BYTES,
         Transport::Wss => SOCKET_BYTES + TLS_BYTES + HTTP_BYTES,
+    }
+}
+
+/// What an idle connection of this kind takes, bytes.
+fn idle_bytes_of(transport: Transport) -> usize {
+    match transport {
+        Transport::Tcp | Transport::Http | Transport::Ws => CONNECTION_BYTES,
+        Transport::Tls | Transport::Wss => CONNECTION_BYTES + TLS_CONNECTION_BYTES,
     }
 }
 

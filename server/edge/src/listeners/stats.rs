@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 
-/// Why a connection was closed before any handshake.
+/// Why a connection was closed before it was served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Refusal {
     /// The node has as many connections as `limits.connections` allows.
     Connections,
+    /// The connections have used up their part of `limits.memory_mib`.
+    Memory,
     /// The source address has as many connections as `limits.connections_per_address` allows.
     Address,
     /// Its source address has [`MAX_HANDSHAKES_PER_ADDRESS`](super::MAX_HANDSHAKES_PER_ADDRESS) handshakes in progress.
@@ -22,6 +24,7 @@ impl Refusal {
     pub const fn label(self) -> &'static str {
         match self {
             Self::Connections => "connections",
+            Self::Memory => "connection_memory",
             Self::Address => "connections_per_address",
             Self::Handshakes => "handshakes_per_address",
             Self::HandshakeQueue => "handshake_queue",

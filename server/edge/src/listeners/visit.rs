@@ -122,7 +122,7 @@ impl Visit {
         (self.stream, self.read)
     }
 
-    fn socket(&mut self) -> &mut Movable {
+    pub(super) fn socket(&mut self) -> &mut Movable {
         match &mut self.stream {
             Stream::Plain(socket) => socket,
             Stream::Secure(tls) => tls.get_mut(),

@@ -1,5 +1,6 @@
 //! What connections can make a node hold, with and without a credential (P12).
 
+use rookery_broker::budgets::FREE_BYTES;
 use rookery_broker::mqtt::codec::QoS;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -72,6 +73,23 @@ async fn unfinished_packets_end_at_the_share_of_their_broker() {
     assert_eq!(close_code(&mut framed).await, 1013);
     small.ping().await.unwrap();
     until(|| (budgets.stats().clients, budgets.stats().refused) == (0, 2)).await;
+}
+
+#[tokio::test]
+async fn an_unfinished_tls_record_counts() {
+    const SENT: usize = 16_000;
+    let (world, budgets) = world(usize::MAX, MIB);
+    let connector = TlsConnector::from(Arc::new(world.client_tls()));
+    let name = ServerName::try_from(NAME).unwrap();
+    let mut client = within(connector.connect(name, world.tcp(Transport::Tls).await)).await.unwrap();
+    client.write_all(&bytes(&[connect("c")])).await.unwrap();
+    assert_eq!(within(client.read_u8()).await.unwrap(), 0x20, "a CONNACK");
+    let mut record = vec![0x17, 3, 3, 0x40, 0];
+    record.resize(SENT, 0);
+    client.get_mut().0.write_all(&record).await.unwrap();
+    until(|| budgets.stats().clients > SENT - FREE_BYTES - KIB).await;
+    drop(client);
+    until(|| budgets.stats().clients == 0).await;
 }
 
 #[tokio::test]

@@ -86,6 +86,19 @@ async fn a_burst_of_plain_connections_is_accepted_before_other_tasks_run() {
 }
 
 #[tokio::test]
+async fn connections_with_tls_take_more_of_the_memory_for_connections() {
+    let world = World::with(1, Settings::default(), Bounds { connection_memory: 13 << 10, ..Bounds::new(1000) });
+    let first = world.connect(Transport::Tls, "a").await;
+    assert!(is_closed(&mut world.tcp(Transport::Wss).await).await);
+    let _plain = [world.connect(Transport::Tcp, "b").await, world.connect(Transport::Ws, "c").await];
+    assert!(is_closed(&mut world.tcp(Transport::Tcp).await).await);
+    until(|| [Transport::Wss, Transport::Tcp].map(|it| world.refused(it, Refusal::Memory)) == [1, 1]).await;
+    first.disconnect().await.unwrap();
+    until(|| world.listeners.connections() == 2).await;
+    world.connect(Transport::Wss, "d").await;
+}
+
+#[tokio::test]
 async fn connections_beyond_the_cap_are_closed_until_one_ends() {
     let world = World::with(2, Settings::default(), Bounds::new(2));
     let first = world.connect(Transport::Tcp, "a").await;
