@@ -5,22 +5,24 @@ use std::time::Duration;
 use anyhow::Result;
 use rookery_check::history::overload::{Level, Measurement};
 use rookery_check::history::{Effect, Event, Time};
+use rookery_proto::admin::UpdateBrokerRequest;
 
 use super::{Hit, Nemesis};
 use crate::cluster::{MQTT_PORT, TLS_PORT, until};
 use crate::hosts::Host;
-use crate::overload::{Experiment, HOLD, Load, Target, Tls};
+use crate::overload::{Experiment, HOLD, Load, Target, Tls, probe_during};
 use crate::workloads::{Env, Stage};
 
 const LEASES_LOST: &str = "rookery_lease_lapsed_total ";
-const METRICS_TIMEOUT: Duration = Duration::from_secs(10);
+const NEIGHBOUR: &str = "neighbour";
+const HTTP_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Nemesis<'_> {
     pub(super) async fn overload(&self, kind: &str, load: Load) -> Result<()> {
         let hosts = &self.cluster.hosts;
         let mut tenant = Stage::new(Env { home: self.plan.home, ..Env::new(self.history, hosts, self.plan.seed) });
         let target = self.load_target(&mut tenant, "noisy").await?;
-        let neighbour = self.load_target(&mut tenant, "neighbour").await?;
+        let neighbour = self.load_target(&mut tenant, NEIGHBOUR).await?;
         let nodes = hosts.nodes();
         let before = self.leases_lost().await?;
 
@@ -41,9 +43,15 @@ impl Nemesis<'_> {
             record: &record,
             peak: &self.peak,
         };
-        let (done, longest) = neighbour.probe_during(experiment.run()).await;
+        let all = hosts.all();
+        let administer = async |number: usize, place: usize| {
+            let host = &all[place % all.len()];
+            if number.is_multiple_of(2) { describe(host, &tenant.env, number).await } else { list_accounts(host).await }
+        };
+        let ((done, connect), call) = probe_during(administer, neighbour.probe_during(experiment.run())).await;
         done?;
-        record(Measurement::QuietConnect(longest.as_micros() as Time));
+        record(Measurement::QuietConnect(connect.as_micros() as Time));
+        record(Measurement::Administration(call.as_micros() as Time));
         self.end(fault);
         // A node that has restarted counts from 0.
         let lost = self.leases_lost().await?.into_iter().zip(before).map(|(now, before)| now.saturating_sub(before));
@@ -75,8 +83,26 @@ impl Nemesis<'_> {
     }
 }
 
+/// Changes the description of a broker over gRPC. Returns whether that has succeeded.
+async fn describe(host: &Host, env: &Env, number: usize) -> bool {
+    let request = UpdateBrokerRequest {
+        namespace: env.namespace.clone(),
+        broker: NEIGHBOUR.to_owned(),
+        description: Some(number.to_string()),
+        ..Default::default()
+    };
+    host.admin.brokers().update(request).await.is_ok()
+}
+
+/// Reads the accounts over REST. Returns whether that has succeeded.
+async fn list_accounts(host: &Host) -> bool {
+    let Some(url) = host.rest.as_ref().and_then(|rest| rest.join("/client/v4/memberships").ok()) else { return false };
+    let answer = host.http.get(url).bearer_auth(&host.api_token).timeout(HTTP_TIMEOUT).send().await;
+    answer.is_ok_and(|answer| answer.status().is_success())
+}
+
 async fn leases_lost(host: &Host) -> Option<u64> {
-    let request = host.http.get(host.monitor.as_ref()?.join("/metrics").ok()?).timeout(METRICS_TIMEOUT);
+    let request = host.http.get(host.monitor.as_ref()?.join("/metrics").ok()?).timeout(HTTP_TIMEOUT);
     let page = request.send().await.ok()?.text().await.ok()?;
     page.lines().find_map(|line| line.strip_prefix(LEASES_LOST)?.parse().ok())
 }

@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 use std::io;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Result;
 use bytes::Bytes;
@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use super::connection::{Connection, Profile, Target};
 use super::demand::{Demand, Pace};
-use super::{CALIBRATION, Experiment, PATIENT, back_off, noise, prepare, with_clients};
+use super::{CALIBRATION, Experiment, PATIENT, back_off, noise, prepare, probe_during, with_clients};
 use crate::mqtt::wire::Packet;
 use crate::recorder::now;
 
@@ -22,7 +22,6 @@ const IMPATIENT: Duration = Duration::from_secs(5);
 const IN_TURNS: usize = 128;
 /// The most time that a patient fleet gets to return. An impatient one gets twice what the patient one took.
 const LONGEST_RETURN: Duration = Duration::from_mins(3);
-const PROBE_PAUSE: Duration = Duration::from_secs(1);
 /// Just below the default of `packet_bytes`.
 const LARGE_BYTES: usize = 1_000_000;
 
@@ -44,24 +43,7 @@ impl Target {
     /// Connects a client now and then while `work` runs. Also returns the longest wait for a CONNACK. That includes
     /// retries, each at the next node.
     pub async fn probe_during<T>(&self, work: impl Future<Output = T>) -> (T, Duration) {
-        let (longest, waiting_since) = (Cell::new(Duration::ZERO), Cell::new(None));
-        let end_wait =
-            || longest.set(longest.get().max(waiting_since.take().map_or(Duration::ZERO, |it: Instant| it.elapsed())));
-        let probes = async {
-            for probe in 0..usize::MAX {
-                sleep(PROBE_PAUSE).await;
-                waiting_since.set(Some(now()));
-                let mut place = probe;
-                while self.connect(place, &name(probe), Profile::Clean).await.is_err() {
-                    place += 1;
-                    back_off().await;
-                }
-                end_wait();
-            }
-        };
-        let done = with_clients(std::iter::once(probes), work).await;
-        end_wait();
-        (done, longest.get())
+        probe_during(async |probe, place| self.connect(place, &name(probe), Profile::Clean).await.is_ok(), work).await
     }
 
     /// Comes online whenever it is this device's turn, and hangs up at once.

@@ -67,6 +67,8 @@ pub enum Measurement {
     Audit { acknowledged: usize, missing: usize },
     /// The longest time that a new client of another broker needed to connect.
     QuietConnect(Time),
+    /// The longest time that a call to the administration API took: a change over gRPC, or a read over REST.
+    Administration(Time),
     /// How often the lease of a node expired.
     LeasesLost(u64),
     /// The highest usage of any node. It is sampled at even intervals under a steady load.

@@ -19,6 +19,8 @@ const RETURN_FACTOR: f64 = 1.5;
 const QUIET_LATENCY: Time = SECOND;
 /// A client of another broker must get in before an impatient one would give up.
 const QUIET_CONNECT: Time = 5 * SECOND;
+/// The bound on a call to the administration API.
+const ADMINISTRATION: Time = 5 * SECOND;
 /// How soon after the load the latency must be as usual.
 const BACK_TO_USUAL: Time = 5 * SECOND;
 /// Usage is level if it grows by at most a tenth, plus so many MiB or files.
@@ -33,6 +35,7 @@ pub enum Bar {
     QuietDisconnects,
     QuietLatency,
     QuietConnects,
+    Administration,
     Leases,
     Exits,
     Messages,
@@ -51,6 +54,7 @@ impl Bar {
             Self::QuietDisconnects => "quiet-disconnected",
             Self::QuietLatency => "quiet-slow",
             Self::QuietConnects => "quiet-locked-out",
+            Self::Administration => "slow-administration",
             Self::Leases => "lease",
             Self::Exits => "exit",
             Self::Messages => "missing",
@@ -69,6 +73,7 @@ impl Bar {
             Self::QuietDisconnects => "disconnects of the quiet tenant (0)",
             Self::QuietLatency => "99% of the quiet tenant's PUBACKs (within 1 s)",
             Self::QuietConnects => "slowest connect to another broker (within 5 s)",
+            Self::Administration => "slowest call of an administrator (within 5 s)",
             Self::Leases => "leases lost (0)",
             Self::Exits => "nodes ended (0)",
             Self::Messages => "acknowledged messages lost (0)",
@@ -199,6 +204,9 @@ impl Trial {
             }
             Measurement::QuietConnect(took) => {
                 self.add(Bar::QuietConnects, took <= QUIET_CONNECT, format!("{:.1} s", seconds(took)), position);
+            }
+            Measurement::Administration(took) => {
+                self.add(Bar::Administration, took <= ADMINISTRATION, format!("{:.1} s", seconds(took)), position);
             }
             Measurement::Usage(usage) => self.usage.push(usage),
             Measurement::LeasesLost(count) => self.add(Bar::Leases, count == 0, count.to_string(), position),

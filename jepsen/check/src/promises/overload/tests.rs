@@ -80,6 +80,13 @@ fn the_clients_of_another_broker_must_get_in() {
 }
 
 #[test]
+fn an_administrator_must_be_answered() {
+    let found = |seconds| Overloaded::new().found_with([Measurement::Administration(seconds * SECOND)]);
+    assert_eq!(found(5), NOTHING);
+    assert_eq!(found(6), ["slow-administration"]);
+}
+
+#[test]
 fn one_in_a_hundred_of_the_quiet_tenants_pubacks_may_be_late_or_a_refusal() {
     for (seconds, code) in [(2, 0), (0, 0x97)] {
         let mut run = Overloaded::new();
