@@ -4,6 +4,7 @@
 //! Each connection has a [`Charge`]. Until the connection shows a credential, the charge counts in one budget for all
 //! such connections. From then on it counts in the share of its [`Payer`].
 
+mod allowances;
 mod charge;
 mod shares;
 mod stored;
@@ -23,7 +24,10 @@ use rookery_base::quota::{Holder, reserve};
 use rookery_shard::footprint::Stored;
 use rookery_shard::worker_api::Owner;
 
-pub use self::charge::{Charge, FREE_BYTES, Hold, KEPT_BYTES, NoMemory};
+use self::allowances::Allowances;
+pub use self::allowances::FREE_BYTES;
+pub(crate) use self::allowances::OWN_BYTES;
+pub use self::charge::{Charge, Hold, KEPT_BYTES, NoMemory};
 pub use self::shares::Holders;
 use self::shares::Shares;
 use self::stored::StoredShares;
@@ -56,6 +60,7 @@ pub enum Payer {
 pub struct Budgets {
     unauthenticated: Mutex<Unauthenticated>,
     shares: Mutex<Shares>,
+    allowances: Allowances,
     /// A part of `shares`. Each identity leaves a [`reserve`] of what it keeps to the broker's other clients.
     identities: Mutex<ByIdentity>,
     /// What the node's replicas of shards hold.
@@ -102,6 +107,7 @@ impl Budgets {
         Arc::new(Self {
             unauthenticated: Unauthenticated::new(unauthenticated).into(),
             shares: Shares::new(clients, holders.clone()).into(),
+            allowances: Allowances::new(clients / 8),
             identities: Mutex::default(),
             stored: StoredShares::new(sessions, holders).into(),
             unsent_records: UnsentRecords::new(clients / 8),

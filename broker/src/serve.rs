@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use rookery_base::limits::RELEASE_FLUSH;
 use tokio::time::{Sleep, sleep, timeout};
 
-use super::budgets::{FREE_BYTES, Hold, Payer};
+use super::budgets::{Hold, OWN_BYTES, Payer};
 use super::core::{ConnKey, Holding, Input, Watch};
 use super::transport::{Incoming, Read};
 use super::worker::Shared;
@@ -59,7 +59,7 @@ impl Memory {
         }
         // Before a credential, all that is read counts anyway.
         let bytes = bytes + incoming.tls_input_bytes();
-        if bytes <= FREE_BYTES {
+        if bytes <= OWN_BYTES {
             self.hold = None;
             return true;
         }

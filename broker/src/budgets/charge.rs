@@ -11,9 +11,6 @@ use super::unauthenticated::Eviction;
 use super::{Budgets, Payer};
 use crate::tls::UnsentRecords;
 
-/// What a connection with a credential may hold outside of its payer's share, bytes. So small packets and requests take
-/// no lock of the node, and pass even if the share is used up. The limits of connections bound these bytes.
-pub const FREE_BYTES: usize = 8 << 10;
 /// A connection keeps an empty buffer for the next messages if it has at most so many bytes.
 pub const KEPT_BYTES: usize = 4 << 10;
 
@@ -42,6 +39,8 @@ struct Shared {
 struct State {
     /// Bytes of all its holds.
     held: usize,
+    /// The part of them that is its [allowance](super::allowances). It has none without a credential.
+    free: usize,
     budget: Budget,
 }
 
@@ -81,7 +80,7 @@ impl Budgets {
     }
 
     fn charge(self: &Arc<Self>, budget: Budget) -> Charge {
-        Charge(Arc::new(Shared { budgets: self.clone(), state: Mutex::new(State { held: 0, budget }) }))
+        Charge(Arc::new(Shared { budgets: self.clone(), state: Mutex::new(State { held: 0, free: 0, budget }) }))
     }
 
     fn book_unauthenticated(&self, number: u64, bytes: usize, own: &Eviction) -> Result<(), NoMemory> {
@@ -90,9 +89,9 @@ impl Budgets {
         if own.is_due() { Err(NoMemory) } else { Ok(()) }
     }
 
-    /// A connection's holds change from `before` to `now` bytes. `forced`: even beyond the payer's share.
+    /// What a connection holds beyond its allowance changes from `before` to `now` bytes. `forced`: even beyond the
+    /// payer's share.
     fn book_share(&self, payer: Payer, before: usize, now: usize, forced: bool) -> Result<(), NoMemory> {
-        let (before, now) = (before.saturating_sub(FREE_BYTES), now.saturating_sub(FREE_BYTES));
         if before == now {
             return Ok(());
         }
@@ -117,10 +116,10 @@ impl Charge {
         matches!(self.0.state.lock().budget, Budget::Share(_))
     }
 
-    /// Whether the connection holds more than [`FREE_BYTES`] while its payer holds more than its share.
+    /// Whether the connection holds more than its allowance while its payer holds more than its share.
     pub fn is_overdrawn(&self) -> bool {
-        let State { held, budget } = &*self.0.state.lock();
-        matches!(budget, Budget::Share(payer) if *held > FREE_BYTES && !self.0.budgets.shares.lock().has_room(*payer, 0))
+        let State { held, free, budget } = &*self.0.state.lock();
+        matches!(budget, Budget::Share(payer) if held > free && !self.0.budgets.shares.lock().has_room(*payer, 0))
     }
 
     /// Whether the payer has room for `bytes` more, and then still has an eighth of its share for what cannot wait.
@@ -153,7 +152,7 @@ impl Charge {
     /// # Errors
     /// The connection is evicted.
     pub fn resize(&self, before: usize, now: usize) -> Result<(), NoMemory> {
-        let State { held, budget } = &mut *self.0.state.lock();
+        let State { held, budget, .. } = &mut *self.0.state.lock();
         let Budget::Unauthenticated { number, greeting, eviction } = budget else { return Ok(()) };
         *greeting = *greeting + now - before;
         self.0.budgets.book_unauthenticated(*number, *greeting + *held, eviction)
@@ -165,9 +164,10 @@ impl Charge {
         match std::mem::replace(&mut state.budget, Budget::Share(payer)) {
             Budget::Unauthenticated { number, .. } => _ = budgets.unauthenticated.lock().leave(number),
             Budget::Share(known) if known == payer => return,
-            Budget::Share(other) => drop(budgets.book_share(other, state.held, 0, true)),
+            Budget::Share(other) => drop(budgets.book_share(other, state.held - state.free, 0, true)),
         }
-        let _ = budgets.book_share(payer, 0, state.held, true);
+        state.free = budgets.allowances.resize(state.free, state.held);
+        let _ = budgets.book_share(payer, 0, state.held - state.free, true);
     }
 
     /// Whether the connection must close to make room for newer ones.
@@ -226,7 +226,12 @@ impl Hold {
             Budget::Unauthenticated { number, greeting, eviction } => {
                 budgets.book_unauthenticated(*number, greeting + held, eviction)
             }
-            Budget::Share(payer) => budgets.book_share(*payer, state.held, held, forced),
+            &Budget::Share(payer) => {
+                let free = budgets.allowances.resize(state.free, held);
+                let booked = budgets.book_share(payer, state.held - state.free, held - free, forced);
+                state.free = if booked.is_ok() { free } else { budgets.allowances.resize(free, state.free) };
+                booked
+            }
         };
         if forced || bytes < self.bytes || booked.is_ok() {
             (state.held, self.bytes) = (held, bytes);

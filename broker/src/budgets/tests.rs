@@ -66,6 +66,30 @@ fn p12_a_broker_holds_as_much_as_it_leaves_to_the_others() {
 }
 
 #[test]
+fn p12_small_packets_of_many_connections_count_once_the_allowances_are_used_up() {
+    let budgets = Budgets::new(0, 80 * MIB);
+    let filled = |payer| {
+        let mut hold = budgets.of(payer).hold();
+        hold.resize(FREE_BYTES).ok().map(|()| hold)
+    };
+    for _ in 0..2 {
+        let holds = Vec::from_iter((0..50_000).filter_map(|_| filled(A)));
+        assert_eq!(holds.len(), 10 * MIB / (FREE_BYTES - OWN_BYTES) + 40 * MIB / (FREE_BYTES - OWN_BYTES));
+        assert_eq!(budgets.of(A).hold().resize(OWN_BYTES), Ok(()));
+        assert!(filled(B).is_some(), "another broker has its share");
+    }
+    assert_eq!(budgets.stats().clients, 0);
+}
+
+#[test]
+fn a_refused_hold_takes_no_allowance() {
+    let budgets = Budgets::new(0, 0);
+    let mut holds = Vec::from_iter((0..1000).map(|_| budgets.of(A).hold()));
+    assert!(holds.iter_mut().all(|hold| hold.resize(MIB).is_err()));
+    assert_eq!(budgets.of(A).hold().resize(FREE_BYTES), Ok(()));
+}
+
+#[test]
 fn subscriptions_leave_room_for_packets() {
     let budgets = Budgets::new(0, 80 * MIB);
     budgets.book(BrokerId(1), 0, 29 * MIB);

@@ -18,8 +18,8 @@ const WILDCARD_BYTES: usize = 32;
 const SESSION_BYTES: usize = 512;
 /// What a consumer takes for each shared queue or partition, in its worker, its link and the shard's leader, bytes.
 const CONSUMER_BYTES: usize = 1 << 10;
-/// So much of an ACL is free, bytes: about 150 filters.
-const SMALL_ACL_BYTES: usize = 8 << 10;
+/// So much of an ACL is free, bytes: about 20 filters.
+const SMALL_ACL_BYTES: usize = 1 << 10;
 
 /// What a node lacks to store more for a broker's sessions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

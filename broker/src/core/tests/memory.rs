@@ -198,7 +198,7 @@ fn large_acls_count_until_their_clients_are_gone() {
         w.run(Input::Authenticated { conn, result: Ok(Admitted { acl, ..World::admitted(client) }) });
         (conn, connack(&mut w, conn))
     };
-    let all = [("a", &filters[..]), ("b", &filters), ("c", &filters), ("a", &filters), ("small", &filters[..10])];
+    let all = [("a", &filters[..]), ("b", &filters), ("c", &filters), ("a", &filters), ("small", &filters[..1])];
     let all = all.map(|(client, filters)| connect(client, filters));
     assert_eq!(all.map(|(_, reason)| reason == ReasonCode::QUOTA_EXCEEDED), [false, false, true, false, false]);
     for (conn, _) in all {

@@ -1,0 +1,36 @@
+//! The memory that connections may hold outside of their payers' shares, so that small packets and requests take no lock
+//! of the node, and pass even if a share is used up.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// The largest allowance of a connection, bytes.
+pub const FREE_BYTES: usize = 8 << 10;
+/// The allowance that a connection always has, bytes. It is part of what an idle connection counts for.
+pub const OWN_BYTES: usize = 512;
+/// The least that all connections of a node get beyond [`OWN_BYTES`].
+const LEAST_POOL_BYTES: usize = 4 << 20;
+
+/// What all connections of a node have beyond [`OWN_BYTES`].
+#[derive(Debug)]
+pub(super) struct Allowances {
+    most: usize,
+    bytes: AtomicUsize,
+}
+
+impl Allowances {
+    pub fn new(most: usize) -> Self {
+        Self { most: most.max(LEAST_POOL_BYTES), bytes: AtomicUsize::new(0) }
+    }
+
+    /// The new allowance of a connection that had `before`, and now holds `held` bytes.
+    pub fn resize(&self, before: usize, held: usize) -> usize {
+        let wanted = held.min(FREE_BYTES);
+        let [had, wants] = [before, wanted].map(|bytes| bytes.saturating_sub(OWN_BYTES));
+        let change = |all: usize| Some(all + wants - had).filter(|all| *all <= self.most);
+        if wants == had || self.bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, change).is_ok() {
+            wanted
+        } else {
+            before.max(OWN_BYTES)
+        }
+    }
+}
