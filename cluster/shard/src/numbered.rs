@@ -397,6 +397,6 @@ impl ShardState {
             Some(connection) => self.watching(key.clone(), claim.by, connection, run),
             None => run(self),
         };
-        self.with_resumption(key, claim.by, answer)
+        self.with_resumption(key, answer)
     }
 }

@@ -103,7 +103,7 @@ impl ShardState {
         let (Some(limits), true) = (limits, claim.session_expiry > 0) else { return true };
         let limits = self.limits_for(key.broker, claim.owner, limits);
         let tally = self.tally(key.broker);
-        self.sessions.contains_key(key) || tally.sessions.saturating_add(tally.waiting) < limits.sessions
+        tally.sessions.saturating_add(tally.waiting) < limits.sessions || self.sessions.contains_key(key)
     }
 
     /// Whether the broker's limit allows these changes. Changes that need no more bytes than before are always allowed.

@@ -109,8 +109,11 @@ impl ShardState {
         if claim.clean_start {
             self.end_session(key);
         }
-        let mut forestalled = None;
+        // Looking up a key takes most of the time here, so it is repeated only for a change.
+        let facts = |session: &Session| (session.id, session.home(), session.owner, session.will_room > 0);
+        let (mut found, mut forestalled) = (None, None);
         if let Some(session) = self.sessions.get_mut(key) {
+            found = Some(facts(session));
             let ends = session.ends.take();
             self.unschedule(key, ends);
             forestalled = self.cancel_will(key);
@@ -124,6 +127,7 @@ impl ShardState {
                 owner: None,
                 will_room: 0,
             };
+            found = Some(facts(&session));
             self.names.insert(session.id);
             self.add_queue(key, session.id);
             self.sessions.insert(key.clone(), Box::new(session));
@@ -132,13 +136,11 @@ impl ShardState {
         }
         // If an earlier session's will still waits for its delay, that session is over, and the will is due.
         self.fire_due(key);
-        let session = self.sessions.get(key);
-        // Looking up a key takes most of the time here, so it is repeated only for a change.
-        let has_other_owner = session.is_some_and(|session| session.owner != claim.owner);
-        let has_will_room = session.is_some_and(|session| session.will_room > 0);
-        let grant = session.map(|session| {
-            let home = session.home().filter(|home| !self.has_ended(home.incarnation));
-            SessionGrant { id: session.id, present: session.id != SessionId(epoch.0), home }
+        let has_other_owner = found.is_some_and(|(_, _, owner, _)| owner != claim.owner);
+        let has_will_room = found.is_some_and(|(.., has_will_room)| has_will_room);
+        let grant = found.map(|(id, home, ..)| {
+            let home = home.filter(|home| !self.has_ended(home.incarnation));
+            SessionGrant { id, present: id != SessionId(epoch.0), home }
         });
         if has_other_owner {
             self.set_owner(key, claim.owner);
@@ -375,32 +377,45 @@ impl ShardState {
         let Some(session) = self.sessions.get(key).filter(|_| serves) else {
             return Outcome::Refused(Refusal::Superseded);
         };
-        match (session.id, session.page(after)) {
-            (id, Outcome::Subscriptions { subscriptions, more: false }) if self.has_queues() => {
-                // A session that still has a home is from a backup, or its home has ended before the import. Its client
-                // may remember any identifiers.
-                if self.sessions.get_mut(key).and_then(|session| session.home.take()).is_some() {
-                    self.queues.change(id.into(), Queue::lose_identifiers);
-                }
-                let mut queue = self.queue(id).map(Queue::state).unwrap_or_default();
-                queue.original_id = self.queues.original_ids.get(&id.into()).copied();
-                let ended = self.expired.iter().map(|(node, number)| Incarnation { node: *node, number: *number });
-                let filters_version = self.filters_version().filter(|_| self.level() >= Level::RESUMED_FILTERS_VERSION);
-                Outcome::Resumed(Box::new(Resumption { subscriptions, queue, ended: ended.collect(), filters_version }))
+        match session.page(after) {
+            Outcome::Subscriptions { subscriptions, more: false } if self.has_queues() => {
+                Outcome::Resumed(self.resumption(key, session.id, session.home.is_some(), subscriptions))
             }
-            (_, page) => page,
+            page => page,
         }
     }
 
+    /// The last answer to a claimant that reads the session `id`.
+    fn resumption(
+        &mut self,
+        key: &ClaimKey,
+        id: SessionId,
+        has_home: bool,
+        subscriptions: Vec<Subscription>,
+    ) -> Box<Resumption> {
+        // A session that still has a home is from a backup, or its home has ended before the import. Its client may
+        // remember any identifiers.
+        if has_home && let Some(session) = self.sessions.get_mut(key) {
+            session.home = None;
+            self.queues.change(id.into(), Queue::lose_identifiers);
+        }
+        let mut queue = self.queue(id).map(Queue::state).unwrap_or_default();
+        queue.original_id = self.queues.original_ids.get(&id.into()).copied();
+        let ended = self.expired.iter().map(|(node, number)| Incarnation { node: *node, number: *number });
+        let filters_version = self.filters_version().filter(|_| self.level() >= Level::RESUMED_FILTERS_VERSION);
+        Box::new(Resumption { subscriptions, queue, ended: ended.collect(), filters_version })
+    }
+
     /// Adds the session to the `answer` to a claim, if it is granted and the session fits. That saves the claimant a commit.
-    pub(crate) fn with_resumption(&mut self, key: &ClaimKey, by: Claimant, answer: Outcome) -> Outcome {
-        if let Outcome::GrantedSession { epoch, session: session @ SessionGrant { present: true, home: None, .. } } =
+    pub(crate) fn with_resumption(&mut self, key: &ClaimKey, answer: Outcome) -> Outcome {
+        if let Outcome::GrantedSession { epoch, session: grant @ SessionGrant { present: true, home: None, .. } } =
             answer
             && self.has_queues()
-            && self.sessions.get(key).is_some_and(|it| it.filter_bytes() <= RESUMED_WITH_CLAIM_BYTES)
-            && let Outcome::Resumed(resumption) = self.recall(key, by, None)
+            && let Some(session) = self.sessions.get(key).filter(|it| it.filter_bytes() <= RESUMED_WITH_CLAIM_BYTES)
+            && let Outcome::Subscriptions { subscriptions, more: false } = session.page(None)
         {
-            return Outcome::GrantedResumed { epoch, session, resumption };
+            let resumption = self.resumption(key, session.id, session.home.is_some(), subscriptions);
+            return Outcome::GrantedResumed { epoch, session: grant, resumption };
         }
         answer
     }
