@@ -1,27 +1,32 @@
 //! Overload as a fault: a tenant of its own, with default limits, loads the throttled cluster.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use anyhow::Result;
 use rookery_check::history::overload::{Level, Measurement};
 use rookery_check::history::{Effect, Event, Time};
-use rookery_proto::admin::UpdateBrokerRequest;
+use tokio::time::sleep;
 
 use super::{Hit, Nemesis};
 use crate::cluster::{MQTT_PORT, TLS_PORT, until};
 use crate::hosts::Host;
-use crate::overload::{Experiment, HOLD, Load, Target, Tls, probe_during};
+use crate::machine::cgroup::Throttle;
+use crate::overload::{Experiment, HOLD, Load, Target, Tls, probe_during, with_clients};
 use crate::workloads::{Env, Stage};
 
 const LEASES_LOST: &str = "rookery_lease_lapsed_total ";
+const NOISY: &str = "noisy";
 const NEIGHBOUR: &str = "neighbour";
 const HTTP_TIMEOUT: Duration = Duration::from_secs(10);
+/// The pause between two searches for the bottleneck. Each costs a throttled node some CPU time.
+const METRICS_PAUSE: Duration = Duration::from_secs(3);
 
 impl Nemesis<'_> {
     pub(super) async fn overload(&self, kind: &str, load: Load) -> Result<()> {
         let hosts = &self.cluster.hosts;
         let mut tenant = Stage::new(Env { home: self.plan.home, ..Env::new(self.history, hosts, self.plan.seed) });
-        let target = self.load_target(&mut tenant, "noisy").await?;
+        let target = self.load_target(&mut tenant, NOISY).await?;
         let neighbour = self.load_target(&mut tenant, NEIGHBOUR).await?;
         let nodes = hosts.nodes();
         let before = self.leases_lost().await?;
@@ -46,10 +51,20 @@ impl Nemesis<'_> {
         let all = hosts.all();
         let administer = async |number: usize, place: usize| {
             let host = &all[place % all.len()];
-            if number.is_multiple_of(2) { describe(host, &tenant.env, number).await } else { list_accounts(host).await }
+            if number.is_multiple_of(2) {
+                host.admin.brokers().update(tenant.env.description(NEIGHBOUR, number as u64)).await.is_ok()
+            } else {
+                list_accounts(host).await
+            }
         };
-        let ((done, connect), call) = probe_during(administer, neighbour.probe_during(experiment.run())).await;
+        let bottleneck = Cell::new(None);
+        let search = async { bottleneck.set(self.find_bottleneck(self.plan.scale.throttle(load)).await) };
+        let run = with_clients(load.is_ramp().then_some(search).into_iter(), experiment.run());
+        let ((done, connect), call) = probe_during(administer, neighbour.probe_during(run)).await;
         done?;
+        if load.is_ramp() {
+            record(Measurement::Bottleneck(bottleneck.get().map(str::to_owned)));
+        }
         record(Measurement::QuietConnect(connect.as_micros() as Time));
         record(Measurement::Administration(call.as_micros() as Time));
         self.end(fault);
@@ -72,6 +87,20 @@ impl Nemesis<'_> {
         Ok(Target { nodes: at(TLS_PORT), password, tls: Some(tls) })
     }
 
+    /// Asks the nodes in turn, until one names a throttled resource and the broker of the load.
+    async fn find_bottleneck(&self, Throttle { cores, disk_mb }: Throttle) -> Option<&'static str> {
+        let throttled = [cores.map(|_| "cpu"), disk_mb.map(|_| "disk")];
+        for host in self.cluster.hosts.all().iter().cycle() {
+            sleep(METRICS_PAUSE).await;
+            let page = metrics(host).await.unwrap_or_default();
+            let named = throttled.into_iter().flatten().find(|resource| names(&page, resource));
+            if named.is_some() {
+                return named;
+            }
+        }
+        None
+    }
+
     /// How often each member's lease has expired.
     async fn leases_lost(&self) -> Result<Vec<u64>> {
         let mut counts = Vec::new();
@@ -83,17 +112,6 @@ impl Nemesis<'_> {
     }
 }
 
-/// Changes the description of a broker over gRPC. Returns whether that has succeeded.
-async fn describe(host: &Host, env: &Env, number: usize) -> bool {
-    let request = UpdateBrokerRequest {
-        namespace: env.namespace.clone(),
-        broker: NEIGHBOUR.to_owned(),
-        description: Some(number.to_string()),
-        ..Default::default()
-    };
-    host.admin.brokers().update(request).await.is_ok()
-}
-
 /// Reads the accounts over REST. Returns whether that has succeeded.
 async fn list_accounts(host: &Host) -> bool {
     let Some(url) = host.rest.as_ref().and_then(|rest| rest.join("/client/v4/memberships").ok()) else { return false };
@@ -101,8 +119,17 @@ async fn list_accounts(host: &Host) -> bool {
     answer.is_ok_and(|answer| answer.status().is_success())
 }
 
-async fn leases_lost(host: &Host) -> Option<u64> {
+async fn metrics(host: &Host) -> Option<String> {
     let request = host.http.get(host.monitor.as_ref()?.join("/metrics").ok()?).timeout(HTTP_TIMEOUT);
-    let page = request.send().await.ok()?.text().await.ok()?;
-    page.lines().find_map(|line| line.strip_prefix(LEASES_LOST)?.parse().ok())
+    request.send().await.ok()?.text().await.ok()
+}
+
+/// Whether a page of metrics names this bottleneck, with the broker of the load.
+fn names(page: &str, bottleneck: &str) -> bool {
+    let (start, end) = (format!("rookery_overloaded{{bottleneck=\"{bottleneck}\""), format!("broker=\"{NOISY}\"}} 1"));
+    page.lines().any(|line| line.starts_with(&start) && line.ends_with(&end))
+}
+
+async fn leases_lost(host: &Host) -> Option<u64> {
+    metrics(host).await?.lines().find_map(|line| line.strip_prefix(LEASES_LOST)?.parse().ok())
 }

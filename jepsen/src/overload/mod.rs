@@ -84,6 +84,11 @@ impl Load {
     pub fn name(self) -> String {
         format!("{self:?}").to_lowercase()
     }
+
+    /// Whether it rises until it exceeds the capacity, however large that is.
+    pub fn is_ramp(self) -> bool {
+        matches!(self, Self::Connects | Self::Subscribes | Self::Queued | Self::Retained | Self::Bulk)
+    }
 }
 
 /// One load on one broker.
@@ -199,7 +204,7 @@ impl Experiment<'_> {
 }
 
 /// Runs the clients until `work` is done.
-async fn with_clients<T>(clients: impl Iterator<Item: Future<Output = ()>>, work: impl Future<Output = T>) -> T {
+pub async fn with_clients<T>(clients: impl Iterator<Item: Future<Output = ()>>, work: impl Future<Output = T>) -> T {
     let mut work = std::pin::pin!(work);
     tokio::select! {
         done = &mut work => done,

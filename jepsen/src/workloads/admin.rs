@@ -21,15 +21,22 @@ const REGISTERS: u64 = 6;
 /// How many credentials `revoke` revokes at a time. Each takes at least a second.
 const REVOKERS: usize = 3;
 
+impl Env {
+    /// The request that sets a broker's description to a number.
+    pub fn description(&self, broker: &str, value: u64) -> UpdateBrokerRequest {
+        UpdateBrokerRequest {
+            namespace: self.namespace.clone(),
+            broker: broker.to_owned(),
+            description: Some(value.to_string()),
+            ..Default::default()
+        }
+    }
+}
+
 /// Gives a broker a new description.
 pub async fn write(env: &Env, broker: &str) {
     let (host, value) = (env.any_host(), env.history.number());
-    let request = UpdateBrokerRequest {
-        namespace: env.namespace.clone(),
-        broker: broker.to_owned(),
-        description: Some(value.to_string()),
-        ..Default::default()
-    };
+    let request = env.description(broker, value);
     let update = async { host.admin.brokers().update(request).await.map_or_else(|it| failure(&it), |_| Reply::Done) };
     env.call(&host, Request::Write { key: broker.to_owned(), value }, update).await;
 }

@@ -69,6 +69,8 @@ pub enum Measurement {
     QuietConnect(Time),
     /// The longest time that a call to the administration API took: a change over gRPC, or a read over REST.
     Administration(Time),
+    /// The throttled resource that a node's metrics have named as the bottleneck, together with the broker of the load.
+    Bottleneck(Option<String>),
     /// How often the lease of a node expired.
     LeasesLost(u64),
     /// The highest usage of any node. It is sampled at even intervals under a steady load.

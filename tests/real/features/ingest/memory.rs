@@ -1,11 +1,11 @@
-//! The status names the broker whose uploads use up a node's memory for transfers.
+//! The status and the metrics name the broker whose uploads use up a node's memory for transfers.
 
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 
 use super::{key, post};
 use crate::dev::until;
-use crate::harness::{json_of, reconfigure, start};
+use crate::harness::{get, json_of, reconfigure, start};
 
 #[tokio::test]
 #[ignore = "cluster: fills a budget of a real node"]
@@ -25,9 +25,12 @@ async fn uploads_that_are_refused_for_lack_of_memory_show_in_the_status() {
 
     let warning = "limits.transfer_mib is running out, and broker hello in demo holds the most";
     let is_named = async || json_of(&cluster, "cluster status").await["warnings"].to_string().contains(warning);
+    let metric = r#"rookery_overloaded{bottleneck="memory",namespace="demo",broker="hello"} 1"#;
+    let is_in_metrics =
+        async || get(&cluster.info().node(1).http, "/metrics").await.expect("responds").contains(metric);
     let is_named_under_load = async || {
         let _uploads = [unfinished_upload().await, unfinished_upload().await];
-        is_named().await
+        is_named().await && is_in_metrics().await
     };
     until("the broker is named", is_named_under_load).await.expect("it is");
     until("the warning ends", async || post(at, &key, "1").await == 202 && !is_named().await).await.expect("it does");

@@ -36,6 +36,7 @@ pub enum Bar {
     QuietLatency,
     QuietConnects,
     Administration,
+    Bottleneck,
     Leases,
     Exits,
     Messages,
@@ -55,6 +56,7 @@ impl Bar {
             Self::QuietLatency => "quiet-slow",
             Self::QuietConnects => "quiet-locked-out",
             Self::Administration => "slow-administration",
+            Self::Bottleneck => "bottleneck-unnamed",
             Self::Leases => "lease",
             Self::Exits => "exit",
             Self::Messages => "missing",
@@ -74,6 +76,7 @@ impl Bar {
             Self::QuietLatency => "99% of the quiet tenant's PUBACKs (within 1 s)",
             Self::QuietConnects => "slowest connect to another broker (within 5 s)",
             Self::Administration => "slowest call of an administrator (within 5 s)",
+            Self::Bottleneck => "bottleneck that the metrics name with the broker (a throttled one)",
             Self::Leases => "leases lost (0)",
             Self::Exits => "nodes ended (0)",
             Self::Messages => "acknowledged messages lost (0)",
@@ -207,6 +210,9 @@ impl Trial {
             }
             Measurement::Administration(took) => {
                 self.add(Bar::Administration, took <= ADMINISTRATION, format!("{:.1} s", seconds(took)), position);
+            }
+            Measurement::Bottleneck(ref named) => {
+                self.add(Bar::Bottleneck, named.is_some(), named.as_deref().unwrap_or("none").to_owned(), position);
             }
             Measurement::Usage(usage) => self.usage.push(usage),
             Measurement::LeasesLost(count) => self.add(Bar::Leases, count == 0, count.to_string(), position),

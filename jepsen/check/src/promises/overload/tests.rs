@@ -80,6 +80,13 @@ fn the_clients_of_another_broker_must_get_in() {
 }
 
 #[test]
+fn the_bottleneck_must_be_named() {
+    let found = |named| Overloaded::new().found_with([Measurement::Bottleneck(named)]);
+    assert_eq!(found(Some("disk".to_owned())), NOTHING);
+    assert_eq!(found(None), ["bottleneck-unnamed"]);
+}
+
+#[test]
 fn an_administrator_must_be_answered() {
     let found = |seconds| Overloaded::new().found_with([Measurement::Administration(seconds * SECOND)]);
     assert_eq!(found(5), NOTHING);

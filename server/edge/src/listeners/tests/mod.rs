@@ -121,9 +121,17 @@ impl World {
         let fake = Arc::new(Fake::new(mailboxes.clone(), settings, budgets.clone()));
         let (resolver, ca_pem) = resolver();
         let tls = ClientTls::new(resolver.clone(), Arc::new(SystemClock), Box::new(|_| false)).unwrap();
-        let listeners =
-            Listeners::start_with(config, bounds, Some(tls.clone()), fake.clone(), None, &budgets, &Handle::current())
-                .unwrap();
+        let visits = config.serves_http.then(|| Arc::new(|_, _| ()) as Visits);
+        let listeners = Listeners::start_with(
+            config,
+            bounds,
+            Some(tls.clone()),
+            fake.clone(),
+            visits,
+            &budgets,
+            &Handle::current(),
+        )
+        .unwrap();
         let start = |id| {
             let config = WorkerConfig {
                 id: WorkerId(id),

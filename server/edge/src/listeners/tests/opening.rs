@@ -99,6 +99,20 @@ async fn connections_with_tls_take_more_of_the_memory_for_connections() {
 }
 
 #[tokio::test]
+async fn a_connection_to_a_hub_is_refused_if_its_memory_does_not_fit() {
+    let config = ListenersConfig { serves_http: true, ..on_loopback() };
+    for (kib, refused) in [(10, 1), (11, 0)] {
+        let bounds = Bounds { connection_memory: kib << 10, ..Bounds::new(1000) };
+        let world = World::of(&config, 1, Settings::default(), bounds);
+        let mut socket = world.tcp(Transport::Ws).await;
+        socket.write_all(b"GET /client/hubs/chat HTTP/1.1\r\nhost: localhost\r\n\r\n").await.unwrap();
+        assert!(is_closed(&mut socket).await);
+        until(|| world.listeners.connections() == 0).await;
+        assert_eq!(world.refused(Transport::Ws, Refusal::Memory), refused);
+    }
+}
+
+#[tokio::test]
 async fn connections_beyond_the_cap_are_closed_until_one_ends() {
     let world = World::with(2, Settings::default(), Bounds::new(2));
     let first = world.connect(Transport::Tcp, "a").await;
