@@ -35,7 +35,8 @@ impl Logs {
     /// `None` if that is unknown, because the node stops or the folder could not be listed.
     pub fn backlog(&self) -> Option<Vec<Undelivered>> {
         let logs: Vec<_> = self.all.lock().as_ref()?.values().cloned().collect();
-        Some(logs.iter().flat_map(|log| log.backlog()).chain(self.unread.clone()?).collect())
+        let unread = self.unread.lock().clone()?;
+        Some(logs.iter().flat_map(|log| log.backlog()).chain(unread).collect())
     }
 }
 

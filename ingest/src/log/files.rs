@@ -214,4 +214,19 @@ impl Files {
     pub fn remove(&self, id: SegmentId, stage: Stage) -> io::Result<()> {
         self.disk.remove(&self.path(id, stage))
     }
+
+    /// Removes all files of an ingest, durably. The plans go last, because the segments need them after a crash.
+    pub fn remove_all(&self, id: IngestId) -> io::Result<()> {
+        let names = self.disk.list(&self.folder)?;
+        for prefix in [format!("{id}-"), format!("{id}.")] {
+            for name in names.iter().filter(|name| name.starts_with(&prefix)) {
+                match self.disk.remove(&self.folder.join(name)) {
+                    Err(error) if error.kind() == ErrorKind::NotFound => {}
+                    removed => removed?,
+                }
+            }
+            self.disk.sync_dir(&self.folder)?;
+        }
+        Ok(())
+    }
 }

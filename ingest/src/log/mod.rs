@@ -2,12 +2,13 @@
 //!
 //! Each log has a thread that writes (`writer`) and a task that delivers (`delivery`). They meet in `state`. `files`
 //! has the names on the disk, `copies` what the node keeps for other nodes, and `quotas` what tenants share.
-//! `trial` tries destinations while there is nothing to deliver.
+//! `trial` tries destinations while there is nothing to deliver, and `deleted` discards what cannot be delivered.
 //!
 //! No key is used for two segments: a log never appends to a segment of an earlier run, and each run has a new epoch.
 
 mod backlog;
 mod copies;
+mod deleted;
 mod delivery;
 mod files;
 mod one;
@@ -37,13 +38,14 @@ use rookery_metadata::{Ingest, Undelivered};
 use rookery_proto::ingest::{CopyRequest, Progress, SegmentName};
 
 pub use self::backlog::has_frames;
+pub use self::deleted::Deleted;
 use self::files::{Files, Found};
 pub use self::one::{Log, Refused, Request};
 pub use self::quotas::Memory;
 use self::quotas::Quotas;
 use crate::store::Store;
 
-/// How often a stopping node looks whether all is delivered.
+/// The pause between two checks whether a log has stopped.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 /// The rest of the node, as its logs see it.
@@ -118,7 +120,7 @@ pub struct Logs {
     /// `None` once the node stops.
     all: Mutex<Option<BTreeMap<IngestId, Arc<Log>>>>,
     /// The logs of earlier runs that could not be opened. `None` if they could not even be listed.
-    unread: Option<Vec<Undelivered>>,
+    unread: Mutex<Option<Vec<Undelivered>>>,
 }
 
 impl Logs {
@@ -161,7 +163,7 @@ impl Logs {
                 tracing::error!(%error, "the logs of ingests cannot be listed, and are not delivered until this node starts again")
             }
         }
-        Self { shared, all: Mutex::new(Some(all)), unread: is_listed.then_some(unread) }
+        Self { shared, all: Mutex::new(Some(all)), unread: Mutex::new(is_listed.then_some(unread)) }
     }
 
     /// The log of an ingest. `None` if there is no such ingest, or the node stops.
@@ -180,6 +182,11 @@ impl Logs {
 
     fn known(&self) -> Vec<Arc<Log>> {
         self.all.lock().iter().flat_map(BTreeMap::values).cloned().collect()
+    }
+
+    /// The log of an ingest, if it has one.
+    fn find(&self, id: IngestId) -> Option<Arc<Log>> {
+        self.all.lock().as_ref()?.get(&id).cloned()
     }
 
     /// The metadata has changed.
@@ -210,7 +217,7 @@ impl Logs {
     pub async fn copy(&self, from: NodeId, request: CopyRequest) -> io::Result<()> {
         let name = request.segment.unwrap_or_default();
         if request.frames.is_empty() {
-            let Some(log) = self.known().into_iter().find(|log| log.id.0 == name.ingest) else { return Ok(()) };
+            let Some(log) = self.find(IngestId(name.ingest)) else { return Ok(()) };
             return self
                 .shared
                 .parts
@@ -225,7 +232,7 @@ impl Logs {
 
     /// `from` has delivered its segments up to this one.
     pub fn release(&self, from: NodeId, through: SegmentName) {
-        if let Some(log) = self.known().into_iter().find(|log| log.id.0 == through.ingest) {
+        if let Some(log) = self.find(IngestId(through.ingest)) {
             self.shared.parts.runtime.spawn_blocking(move || copies::release(&log, from, through));
         }
     }

@@ -1,7 +1,7 @@
 //! The log of one ingest, as its callers see it.
 
 use std::io;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use parking_lot::{Condvar, Mutex};
 use rookery_base::ids::IngestId;
@@ -9,6 +9,7 @@ use rookery_base::quota::{Exceeded, Holder, Permit, Tier};
 use rookery_metadata::Ingest;
 use rookery_proto::ingest::Progress;
 use tokio::sync::{Notify, oneshot};
+use tokio::task::AbortHandle;
 
 use super::files::{Found, SegmentId, Stage};
 use super::quotas::DiskBytes;
@@ -40,6 +41,8 @@ pub struct Log {
     /// Held while a copy is changed.
     pub(super) copying: Mutex<()>,
     pub(super) trials: Trials,
+    /// Its delivery and its trials.
+    pub(super) task: OnceLock<AbortHandle>,
 }
 
 /// Why a request was not accepted. Its sender should repeat it.
@@ -83,6 +86,7 @@ impl Log {
             planning: Mutex::new(()),
             copying: Mutex::new(()),
             trials: Trials::default(),
+            task: OnceLock::new(),
         })
     }
 
@@ -91,12 +95,13 @@ impl Log {
         let written = self.clone();
         rookery_base::threads::spawn("ingest-log", move || writer::run(&written))?;
         let log = self.clone();
-        self.shared.parts.runtime.spawn(async move {
+        let task = self.shared.parts.runtime.spawn(async move {
             tokio::select! {
                 () = delivery::run(log.clone()) => {}
                 never = trial::run(&log) => never,
             }
         });
+        self.task.get_or_init(|| task.abort_handle());
         Ok(self)
     }
 

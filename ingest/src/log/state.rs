@@ -105,6 +105,14 @@ impl State {
         self.writer_has_ended && self.sealed.is_empty() && self.copies.is_empty()
     }
 
+    /// All files are gone, and the delivery is aborted.
+    pub fn discard(&mut self) {
+        self.sealed.clear();
+        self.copies.clear();
+        (self.counted.backlog_bytes, self.counted.copied_bytes) = (0, 0);
+        self.delivery_has_ended = true;
+    }
+
     /// Takes the plans that no segment needs. The newest one stays, unless `all` may go.
     pub fn take_old_plans(&mut self, all: bool) -> Vec<UnixMillis> {
         let Some(newest) = self.plans.keys().next_back().copied().filter(|_| all || self.plans.len() > 1) else {

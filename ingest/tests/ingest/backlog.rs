@@ -8,7 +8,7 @@ use rookery_base::ids::NodeId;
 use rookery_ingest::frame::Frames;
 use rookery_ingest::log::{Refused, has_frames};
 
-use crate::world::{FOLDER, Run, World, until};
+use crate::world::{FOLDER, ID, Run, World, until};
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -76,5 +76,39 @@ fn a_deleted_ingest_counts_even_if_its_log_cannot_be_opened() {
     for plan in disk.list(Path::new(FOLDER)).expect("lists").iter().filter(|name| name.contains(".plan")) {
         disk.remove(&Path::new(FOLDER).join(plan)).expect("removes");
     }
-    assert!(fails(&world.start(1, &disk), "cannot read the log"));
+    let run = world.start(1, &disk);
+    assert!(fails(&run, "cannot read the log"));
+    assert!(discard(&run).is_ok_and(|bytes| bytes > Some(100)));
+    assert!(is_empty(&run) && files(&disk).is_empty());
+}
+
+fn discard(run: &Run) -> Result<Option<u64>, String> {
+    run.runtime.block_on(run.logs.discard(ID))
+}
+
+fn files(disk: &MemDisk) -> Vec<String> {
+    disk.list(Path::new(FOLDER)).expect("lists")
+}
+
+#[test]
+fn discarding_removes_the_segments_and_copies_of_a_deleted_ingest_while_its_destination_hangs() {
+    let world = World::new(|it| it.replicated = true);
+    let disks = [MemDisk::new(1), MemDisk::new(2)];
+    let (origin, holder) = (world.start(1, &disks[0]), world.start(2, &disks[1]));
+    let store_hangs = world.store_works.blocking_lock();
+    assert_eq!(origin.post("1"), Ok(()));
+    assert!(discard(&origin).is_err_and(|why| why.contains("deletion")));
+    assert!(origin.logs.deleted().expect("is known").is_empty());
+
+    world.change(|facts| facts.ingest = None);
+    for (run, disk) in [&origin, &holder].into_iter().zip(&disks) {
+        let bytes = run.logs.deleted().expect("is known")[&ID].bytes;
+        assert!(bytes > 100);
+        assert_eq!((discard(run), discard(run)), (Ok(Some(bytes)), Ok(None)));
+        assert!(is_empty(run) && run.logs.progress().is_empty());
+        assert_eq!(files(disk), [""; 0]);
+    }
+    drop(store_hangs);
+    origin.stop();
+    assert!(is_empty(&world.start(1, &disks[0])) && world.keys().is_empty());
 }

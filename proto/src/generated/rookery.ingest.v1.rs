@@ -24,6 +24,49 @@ pub struct IngestRequest {
     #[prost(string, tag = "15")]
     pub request_id: ::prost::alloc::string::String,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListDeletedRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListDeletedResponse {
+    /// Sorted by ID and node.
+    #[prost(message, repeated, tag = "1")]
+    pub ingests: ::prost::alloc::vec::Vec<DeletedIngest>,
+    /// The names of nodes that did not answer.
+    #[prost(string, repeated, tag = "2")]
+    pub absent: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// What one node has of a deleted ingest.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeletedIngest {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    /// Empty if the node cannot read the ingest's saved settings.
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// `NAMESPACE/BROKER`; empty if that is unknown, or the broker was deleted too.
+    #[prost(string, tag = "3")]
+    pub broker: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub node: ::prost::alloc::string::String,
+    /// Undelivered bytes, with copies for other nodes.
+    #[prost(uint64, tag = "5")]
+    pub bytes: u64,
+    /// Why the delivery fails; empty if it does not.
+    #[prost(string, tag = "6")]
+    pub error: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DiscardRequest {
+    /// The ID of a deleted ingest.
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DiscardResponse {
+    /// The sum over all nodes, with copies.
+    #[prost(uint64, tag = "1")]
+    pub bytes: u64,
+}
 /// What is absent stays as it is, or gets its default.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ChangeIngestRequest {
@@ -375,7 +418,7 @@ pub mod ingests_client {
     use tonic::codegen::http::Uri;
     /// A part of the administration API. admin.proto says how calls are authorized and repeated. Instead of an API token, a
     /// call may have a key of the ingest that it names: with the scope `metrics` for Describe, with `admin` for all but
-    /// Create and List.
+    /// Create, List, ListDeleted and Discard.
     #[derive(Debug, Clone)]
     pub struct IngestsClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -568,6 +611,57 @@ pub mod ingests_client {
                 .insert(GrpcMethod::new("rookery.ingest.v1.Ingests", "Delete"));
             self.inner.unary(req, path, codec).await
         }
+        /// What the nodes still have of deleted ingests. For administrators of the cluster.
+        pub async fn list_deleted(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListDeletedRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListDeletedResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.ingest.v1.Ingests/ListDeleted",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.ingest.v1.Ingests", "ListDeleted"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Removes the undelivered data of a deleted ingest from all nodes. For administrators of the cluster. If it fails,
+        /// some nodes may have removed theirs.
+        pub async fn discard(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DiscardRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DiscardResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.ingest.v1.Ingests/Discard",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.ingest.v1.Ingests", "Discard"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Adds a view, or replaces it by a higher version. `subject` is its definition in YAML.
         pub async fn set_view(
             &mut self,
@@ -745,6 +839,20 @@ pub mod ingests_server {
             &self,
             request: tonic::Request<super::IngestRequest>,
         ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status>;
+        /// What the nodes still have of deleted ingests. For administrators of the cluster.
+        async fn list_deleted(
+            &self,
+            request: tonic::Request<super::ListDeletedRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListDeletedResponse>,
+            tonic::Status,
+        >;
+        /// Removes the undelivered data of a deleted ingest from all nodes. For administrators of the cluster. If it fails,
+        /// some nodes may have removed theirs.
+        async fn discard(
+            &self,
+            request: tonic::Request<super::DiscardRequest>,
+        ) -> std::result::Result<tonic::Response<super::DiscardResponse>, tonic::Status>;
         /// Adds a view, or replaces it by a higher version. `subject` is its definition in YAML.
         async fn set_view(
             &self,
@@ -780,7 +888,7 @@ pub mod ingests_server {
     }
     /// A part of the administration API. admin.proto says how calls are authorized and repeated. Instead of an API token, a
     /// call may have a key of the ingest that it names: with the scope `metrics` for Describe, with `admin` for all but
-    /// Create and List.
+    /// Create, List, ListDeleted and Discard.
     #[derive(Debug)]
     pub struct IngestsServer<T> {
         inner: Arc<T>,
@@ -1061,6 +1169,94 @@ pub mod ingests_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DeleteSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/rookery.ingest.v1.Ingests/ListDeleted" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListDeletedSvc<T: Ingests>(pub Arc<T>);
+                    impl<
+                        T: Ingests,
+                    > tonic::server::UnaryService<super::ListDeletedRequest>
+                    for ListDeletedSvc<T> {
+                        type Response = super::ListDeletedResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListDeletedRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Ingests>::list_deleted(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListDeletedSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/rookery.ingest.v1.Ingests/Discard" => {
+                    #[allow(non_camel_case_types)]
+                    struct DiscardSvc<T: Ingests>(pub Arc<T>);
+                    impl<T: Ingests> tonic::server::UnaryService<super::DiscardRequest>
+                    for DiscardSvc<T> {
+                        type Response = super::DiscardResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DiscardRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Ingests>::discard(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DiscardSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -10,6 +10,7 @@ pub mod certificates;
 pub mod clients;
 pub mod diagnostics;
 mod handlers;
+pub mod ingests;
 mod numbered;
 mod queries;
 pub mod requests;

@@ -1,6 +1,7 @@
 //! `rookery ingest`.
 
 pub mod datagen;
+mod deleted;
 mod keys;
 mod rebuild;
 mod settings;
@@ -22,6 +23,7 @@ use crate::cli::args::Of;
 use crate::cli::connect::{Api, ApiOptions, call, request_id};
 use crate::cli::output::{self, Output};
 use crate::cli::pages::{Paging, read_pages};
+use crate::cli::terminal::Confirmation;
 
 /// What people see of an ingest, in this order.
 const FIELDS: &[&str] = &[
@@ -106,6 +108,15 @@ pub enum IngestCommand {
     },
     /// Delete an ingest and its keys. What was accepted is still delivered, and stays in the destination.
     Delete(Which),
+    /// List the deleted ingests that still have undelivered data on a node.
+    Deleted,
+    /// Remove the undelivered data of a deleted ingest from all nodes.
+    Discard {
+        /// The ID that `rookery ingest deleted` shows.
+        id: String,
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
     /// Manage the keys of an ingest.
     #[command(subcommand)]
     Key(keys::KeyCommand),
@@ -150,6 +161,8 @@ pub fn run(options: &ApiOptions, command: IngestCommand) -> Result<(), Failure> 
             call!(api()?, IngestsClient.delete(which.request("")))?;
             output::done(output, &format!("ingest {} was deleted", plain(&which.name)));
         }
+        IngestCommand::Deleted => deleted::list(&api()?)?,
+        IngestCommand::Discard { id, confirmation } => deleted::discard(&api()?, id, confirmation)?,
         IngestCommand::Key(command) => keys::run(&api()?, command)?,
         IngestCommand::View(command) => views::run(options, command)?,
     }

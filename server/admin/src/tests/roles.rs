@@ -210,6 +210,8 @@ fn one_of_each() -> Vec<Case> {
         Viewer "" ingests::describe, i::IngestRequest { namespace, broker, name };
         User "update ingest" ingests::update, i::ChangeIngestRequest { ingest: Some(ingest_named("x")) };
         User "delete ingest" ingests::delete, i::IngestRequest { namespace, broker, name };
+        Admin "" ingests::deleted::list_deleted, i::ListDeletedRequest {};
+        Admin "discard ingest" ingests::deleted::discard, i::DiscardRequest { id: "7".into() };
         User "set view" ingests::set_view, i::IngestRequest { namespace, broker, name, subject: VIEW.into() };
         User "remove view" ingests::remove_view, i::IngestRequest { namespace, broker, name, subject };
         User "rebuild view" ingests::rebuild::rebuild_view, i::RebuildViewRequest { ingest: Some(ingest_named("x")) };

@@ -1,10 +1,13 @@
-//! Decides when a node that is drained or removed stops accepting frames, and what it has to deliver.
+//! Decides when a node that is drained or removed stops accepting frames, and what it has to deliver or
+//! discard.
 
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
-use rookery_ingest::log::Logs;
+use rookery_base::ids::IngestId;
+use rookery_ingest::log::{Deleted, Logs};
 use rookery_metadata::Undelivered;
+use rookery_query::ingests::DeletedIngest;
 use rookery_query::status::IngestStatus;
 
 use super::feature::IngestFeature;
@@ -36,5 +39,24 @@ impl IngestFeature {
         let running = join_all(origins.into_iter().map(ask)).await;
         backlog.retain(|it| it.copies_of.is_none() || !running.contains(&it.copies_of));
         Some(backlog)
+    }
+
+    /// What this node has of deleted ingests; `None` if it does not know.
+    pub fn deleted(&self) -> Option<Vec<DeletedIngest>> {
+        let of = |(id, Deleted { record, bytes, error })| DeletedIngest {
+            id,
+            origin: record.map(|it| (it.broker, it.name.to_string())),
+            bytes,
+            error,
+        };
+        Some(self.logs()?.deleted()?.into_iter().map(of).collect())
+    }
+
+    /// See [`Logs::discard`].
+    ///
+    /// # Errors
+    /// Why some of the data may be left.
+    pub async fn discard(&self, id: IngestId) -> Result<Option<u64>, String> {
+        self.logs().ok_or("it is starting")?.discard(id).await
     }
 }

@@ -17,6 +17,7 @@ use rookery_query::backlogs::{
 };
 use rookery_query::certificates::{CertificateWarnings, HostNames};
 use rookery_query::clients::HubCommand;
+use rookery_query::ingests::{DeletedIngests, DiscardIngest};
 use rookery_query::requests::{
     AwaitApplied, AwaitServing, ChangePin, CopyMetadata, CopyPinnedMessages, CopyPinnedOwners, CopyRetained, History,
     HookStatus, IngestBacklog, LogEnds, OfflineSessions, Refusals, RetainedPart, SetQueue,
@@ -49,6 +50,8 @@ pub fn handlers(admin: &Arc<Admin>) -> Handlers {
     table.add(features, async |features, _, IngestStatus(id)| features.ingest.own_progress(id).await);
     table.add(features, async |features, _, command: HubCommand| features.hubs.answer(command.bytes).await);
     table.add_numbered(features, async |features, _, IngestBacklog| features.ingest.backlog(false).await);
+    table.add_numbered(features, async |features, _, DeletedIngests| features.ingest.deleted());
+    table.add_numbered(features, async |features, _, DiscardIngest(id)| Some(features.ingest.discard(id).await));
     table.add_numbered(features, async |features, _, History| Some(features.history.lock().totals()));
     table.add_numbered(features, async |features, _, HookStatus(broker)| Some(features.activity.of(broker)));
     table

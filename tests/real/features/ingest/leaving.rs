@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use rookery_broker::mqtt::codec::{QoS, ReasonCode};
+use serde_json::{Value, json};
 
 use super::{delivered, has_all_once, ingest, is_delivered, key, post, status};
 use crate::dev::{Cluster, until};
@@ -86,6 +87,42 @@ async fn a_drain_and_a_removal_wait_for_the_backlog() {
         is_removed(&cluster, "node-3").await;
     }
     has(&folder, &["first", "second", "third"]).await;
+}
+
+#[tokio::test]
+#[ignore = "cluster: three nodes"]
+async fn the_backlog_of_a_deleted_ingest_is_discarded_on_all_nodes() {
+    let mut cluster = three().await;
+    for name in ["lost", "kept"] {
+        let (key, folder) = create(&cluster, name, " --replicated").await;
+        block(&folder);
+        send(&cluster, 2, &key, "text").await;
+    }
+    ingest(&cluster, "delete lost").await;
+    let ask = async |cluster: &Cluster, words: &[&str]| {
+        let said = cluster.cli(1, &[&["ingest", "--output", "json"], words].concat()).await;
+        said.map(|said| serde_json::from_str::<Value>(&said).expect("JSON")).map_err(|error| error.to_string())
+    };
+    let listed = ask(&cluster, &["deleted"]).await.expect("lists");
+    let places =
+        listed["ingests"].as_array().expect("a list").iter().map(|it| json!([it["broker"], it["name"], it["node"]]));
+    assert_eq!(Value::from_iter(places), json!([["demo/hello", "lost", "node-2"], ["demo/hello", "lost", "node-3"]]));
+
+    let (id, bytes) = (listed["ingests"][1]["id"].as_str().expect("an ID"), &listed["ingests"][1]["bytes"]);
+    cluster.kill(3).await.expect("dies");
+    let said = ask(&cluster, &["discard", id]).await.expect_err("a node is down");
+    assert!(said.contains("node node-3 does not respond"), "{said}");
+    cluster.restart(3).await.expect("starts");
+    assert_eq!(&ask(&cluster, &["discard", id]).await.expect("succeeds")["bytes"], bytes);
+    assert_eq!(ask(&cluster, &["deleted"]).await, Ok(json!({"ingests": [], "absent": []})));
+    assert!(ask(&cluster, &["discard", id]).await.is_err_and(|said| said.contains("no node has")));
+    for node in [2, 3] {
+        let files = fs::read_dir(cluster.folder().join(format!("node-{node}/ingest"))).expect("lists");
+        let names = Vec::from_iter(files.map(|it| it.expect("is read").file_name().display().to_string()));
+        let other = names[0].split(['-', '.']).next().expect("an ID");
+        assert!(names.len() >= 2 && other != id && names.iter().all(|name| name.starts_with(other)), "{names:?}");
+        assert!(ask(&cluster, &["discard", other]).await.is_err_and(|said| said.contains("delete it first")));
+    }
 }
 
 #[tokio::test]

@@ -1,5 +1,6 @@
 //! Actions on ingests and their views.
 
+pub mod deleted;
 pub(crate) mod destination;
 pub mod keys;
 pub mod rebuild;

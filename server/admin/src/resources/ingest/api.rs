@@ -7,13 +7,14 @@ use rookery_metadata::{SEAL_AGE_MS, SEAL_BYTES};
 use rookery_proto::ingest;
 use serde_json::{Map, Value, json};
 
+use super::actions::deleted::{discard, list_deleted};
 use super::actions::keys::{create_key, delete_key, list_keys};
 use super::actions::rebuild::rebuild_view;
 use super::actions::{create, delete, describe, list, remove_view, set_view, update};
 use crate::api::grpc::grpc;
 use crate::api::parse::non_empty;
 use crate::api::rest::fields::{BROKER, Field, Kind, NAMESPACE, body, path, required};
-use crate::api::rest::{BROKER_PATH, routes};
+use crate::api::rest::{BROKER_PATH, ROOT, routes};
 use crate::api::view::{Json, Omitted, OrNull, Time, View, view};
 use crate::api::{ApiResult, Catalog};
 
@@ -91,6 +92,30 @@ view!(ingest::Key as "IngestKey", |it| {
     revoked,
     /// Only when the key is new. Secret.
     api_key = Omitted(non_empty(it.api_key.clone())),
+});
+
+view!(ingest::DeletedIngest as "DeletedIngest", |it| {
+    id,
+    /// Null if the node cannot read the ingest's saved settings.
+    name = OrNull(it.name.clone()),
+    /// `NAMESPACE/BROKER`; null if that is unknown, or the broker was deleted too.
+    broker = OrNull(it.broker.clone()),
+    node,
+    /// Undelivered bytes on that node, with copies for other nodes.
+    bytes,
+    /// Why the delivery fails.
+    error = OrNull(it.error.clone()),
+});
+
+view!(ingest::ListDeletedResponse, |it| {
+    ingests,
+    /// The names of nodes that did not answer. What they have is missing.
+    absent,
+});
+
+view!(ingest::DiscardResponse, |it| {
+    /// The sum over all nodes, with copies.
+    bytes,
 });
 
 /// The figures of an ingest: their sums, and those of each node.
@@ -177,6 +202,8 @@ pub fn register(catalog: &mut Catalog) {
         describe(IngestRequest) -> Ingest;
         update(ChangeIngestRequest) -> Ingest;
         delete(IngestRequest) -> Done {};
+        list_deleted(ListDeletedRequest) -> ListDeletedResponse;
+        discard(DiscardRequest) -> DiscardResponse;
         set_view(IngestRequest) -> Ingest;
         remove_view(IngestRequest) -> Ingest;
         rebuild_view(RebuildViewRequest) -> Rebuild;
@@ -212,6 +239,11 @@ pub fn register(catalog: &mut Catalog) {
         /// Deletes an ingest and its keys. What was accepted is still delivered, and stays in the destination.
         DELETE BROKER_PATH "/ingests/{ingest}", deleteIngest:
         delete(IngestRequest { namespace: NAMESPACE, broker: BROKER, name: NAME });
+        /// Lists the undelivered data of deleted ingests, for each node.
+        GET ROOT "/cluster/deleted_ingests", listDeletedIngests: list_deleted(ListDeletedRequest {});
+        /// Removes the undelivered data of a deleted ingest from all nodes. It cannot be recovered.
+        DELETE ROOT "/cluster/deleted_ingests/{id}", discardIngest:
+        discard(DiscardRequest { id: path("id", Kind::Any, "The ID of a deleted ingest.") });
         /// Shows the lag, the backlog, dead letters and errors, of all nodes.
         GET BROKER_PATH "/ingests/{ingest}/status", describeIngestStatus:
         describe(IngestRequest { namespace: NAMESPACE, broker: BROKER, name: NAME }).map(Status);

@@ -21,7 +21,10 @@ fn sentence(state: &State, Undelivered { ingest, bytes, copies_of, error }: &Und
         let broker = state.broker(it.broker)?;
         Some(format!("ingest {}/{}/{}", state.namespace(broker.namespace)?.name, broker.name, it.name))
     });
-    let other_way = if path.is_some() { ", or change it with `rookery ingest update`" } else { "" };
+    let other_way = match path {
+        Some(_) => "change it with `rookery ingest update`".to_owned(),
+        None => format!("give up the data with `rookery ingest discard {ingest}`"),
+    };
     let name = path.unwrap_or_else(|| format!("the deleted ingest {ingest}"));
     match (copies_of.and_then(|node| state.node(node)), error) {
         (Some(origin), _) => format!(
@@ -29,7 +32,7 @@ fn sentence(state: &State, Undelivered { ingest, bytes, copies_of, error }: &Und
             origin.name
         ),
         (None, Some(error)) => {
-            format!("{name} cannot deliver {bytes} bytes ({error}): repair the destination{other_way}")
+            format!("{name} cannot deliver {bytes} bytes ({error}): repair the destination, or {other_way}")
         }
         (None, None) => format!("{name} has {bytes} bytes to deliver"),
     }
