@@ -1,5 +1,5 @@
 //! The memory that connections may hold outside of their payers' shares, so that small packets and requests take no lock
-//! of the node, and pass even if a share is used up.
+//! of the node. Half of it is a reserve that lets them pass when a share is used up.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -24,9 +24,18 @@ impl Allowances {
 
     /// The new allowance of a connection that had `before`, and now holds `held` bytes.
     pub fn resize(&self, before: usize, held: usize) -> usize {
+        self.resize_within(self.most / 2, before, held)
+    }
+
+    /// The same for a connection whose payer has no room.
+    pub fn resize_with_reserve(&self, before: usize, held: usize) -> usize {
+        self.resize_within(self.most, before, held)
+    }
+
+    fn resize_within(&self, most: usize, before: usize, held: usize) -> usize {
         let wanted = held.min(FREE_BYTES);
         let [had, wants] = [before, wanted].map(|bytes| bytes.saturating_sub(OWN_BYTES));
-        let change = |all: usize| Some(all + wants - had).filter(|all| *all <= self.most);
+        let change = |all: usize| Some(all + wants - had).filter(|all| wants < had || *all <= most);
         if wants == had || self.bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, change).is_ok() {
             wanted
         } else {

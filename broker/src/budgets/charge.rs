@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 use parking_lot::Mutex;
 
 use super::unauthenticated::Eviction;
-use super::{Budgets, Payer};
+use super::{Budgets, FREE_BYTES, Payer};
 use crate::tls::UnsentRecords;
 
 /// A connection keeps an empty buffer for the next messages if it has at most so many bytes.
@@ -87,6 +87,16 @@ impl Budgets {
         let evicted = self.unauthenticated.lock().book(number, bytes);
         evicted.iter().for_each(|eviction| eviction.wake());
         if own.is_due() { Err(NoMemory) } else { Ok(()) }
+    }
+
+    /// The allowance of a connection whose holds change to `held` bytes. `forced`: the change is not refused.
+    fn allowance(&self, payer: Payer, state: &State, held: usize, forced: bool) -> usize {
+        let free = self.allowances.resize(state.free, held);
+        let more = (held - free).saturating_sub(state.held - state.free);
+        if forced || more == 0 || held > FREE_BYTES || self.shares.lock().has_room(payer, more) {
+            return free;
+        }
+        self.allowances.resize_with_reserve(free, held)
     }
 
     /// What a connection holds beyond its allowance changes from `before` to `now` bytes. `forced`: even beyond the
@@ -227,7 +237,7 @@ impl Hold {
                 budgets.book_unauthenticated(*number, greeting + held, eviction)
             }
             &Budget::Share(payer) => {
-                let free = budgets.allowances.resize(state.free, held);
+                let free = budgets.allowance(payer, &state, held, forced);
                 let booked = budgets.book_share(payer, state.held - state.free, held - free, forced);
                 state.free = if booked.is_ok() { free } else { budgets.allowances.resize(free, state.free) };
                 booked

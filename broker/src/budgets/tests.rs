@@ -82,6 +82,15 @@ fn p12_small_packets_of_many_connections_count_once_the_allowances_are_used_up()
 }
 
 #[test]
+fn small_packets_pass_while_output_has_used_up_the_share_and_the_allowances() {
+    let budgets = Budgets::new(0, 80 * MIB);
+    let mut outputs = Vec::from_iter((0..10_000).map(|_| budgets.of(A).hold()));
+    outputs.iter_mut().for_each(|output| output.force(FREE_BYTES));
+    let mut input = budgets.of(A).hold();
+    assert_eq!((input.resize(FREE_BYTES + 1), input.resize(FREE_BYTES)), (Err(NoMemory), Ok(())));
+}
+
+#[test]
 fn a_refused_hold_takes_no_allowance() {
     let budgets = Budgets::new(0, 0);
     let mut holds = Vec::from_iter((0..1000).map(|_| budgets.of(A).hold()));
