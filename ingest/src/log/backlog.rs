@@ -35,7 +35,7 @@ impl Logs {
     /// `None` if that is unknown, because the node stops or the folder could not be listed.
     pub fn backlog(&self) -> Option<Vec<Undelivered>> {
         let logs: Vec<_> = self.all.lock().as_ref()?.values().cloned().collect();
-        let unread = self.unread.lock().clone()?;
+        let unread = self.shared.unread.lock().clone()?;
         Some(logs.iter().flat_map(|log| log.backlog()).chain(unread).collect())
     }
 }

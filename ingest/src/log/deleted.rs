@@ -53,9 +53,7 @@ impl Logs {
             tokio::task::spawn_blocking(move || remove(&shared, id, log.as_deref())).await
         });
         task.await.flatten().map_err(|_| "it is stopping")??;
-        self.unread.lock().iter_mut().for_each(|unread| unread.retain(|it| it.ingest != id));
         self.refresh();
-        tracing::warn!(ingest = %id, bytes, "an administrator has discarded the undelivered data of a deleted ingest");
         Ok(Some(bytes))
     }
 }
@@ -82,5 +80,8 @@ fn remove(shared: &Shared, id: IngestId, log: Option<&Log>) -> Result<(), String
             Err(why) => state.delivery_error = Some(format!("the data was to be discarded, but {why}")),
         });
     }
-    removed
+    removed?;
+    shared.unread.lock().iter_mut().for_each(|unread| unread.retain(|it| it.ingest != id));
+    tracing::warn!(ingest = %id, "an administrator has discarded the undelivered data of a deleted ingest");
+    Ok(())
 }

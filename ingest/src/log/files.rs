@@ -215,18 +215,21 @@ impl Files {
         self.disk.remove(&self.path(id, stage))
     }
 
-    /// Removes all files of an ingest, durably. The plans go last, because the segments need them after a crash.
+    /// Removes the segments and plans of an ingest, durably, but no file that is kept for the operator. The plans go last,
+    /// because the segments need them after a crash.
     pub fn remove_all(&self, id: IngestId) -> io::Result<()> {
-        let names = self.disk.list(&self.folder)?;
-        for prefix in [format!("{id}-"), format!("{id}.")] {
-            for name in names.iter().filter(|name| name.starts_with(&prefix)) {
-                match self.disk.remove(&self.folder.join(name)) {
-                    Err(error) if error.kind() == ErrorKind::NotFound => {}
-                    removed => removed?,
-                }
+        let Found { segments, plans, .. } = self.list()?.remove(&id).unwrap_or_default();
+        self.remove_durably(segments.into_iter().map(|(segment, stage)| self.path(segment, stage)))?;
+        self.remove_durably(plans.into_iter().map(|revision| self.plan_path(id, revision)))
+    }
+
+    fn remove_durably(&self, paths: impl Iterator<Item = PathBuf>) -> io::Result<()> {
+        for path in paths {
+            match self.disk.remove(&path) {
+                Err(error) if error.kind() == ErrorKind::NotFound => {}
+                removed => removed?,
             }
-            self.disk.sync_dir(&self.folder)?;
         }
-        Ok(())
+        self.disk.sync_dir(&self.folder)
     }
 }

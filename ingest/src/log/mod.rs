@@ -112,6 +112,8 @@ struct Shared {
     is_emptying: AtomicBool,
     /// See [`Logs::take_short_of_memory`]. With the bytes that its requests held.
     short_of_memory: Mutex<Option<(u64, IngestId)>>,
+    /// The logs of earlier runs that could not be opened. `None` if they could not even be listed.
+    unread: Mutex<Option<Vec<Undelivered>>>,
 }
 
 /// The logs of a node.
@@ -119,8 +121,6 @@ pub struct Logs {
     shared: Arc<Shared>,
     /// `None` once the node stops.
     all: Mutex<Option<BTreeMap<IngestId, Arc<Log>>>>,
-    /// The logs of earlier runs that could not be opened. `None` if they could not even be listed.
-    unread: Mutex<Option<Vec<Undelivered>>>,
 }
 
 impl Logs {
@@ -135,6 +135,7 @@ impl Logs {
             await_room: Mutex::default(),
             is_emptying: false.into(),
             short_of_memory: Mutex::default(),
+            unread: Mutex::default(),
         });
         let (mut all, mut unread) = (BTreeMap::new(), Vec::new());
         let resume = |(id, found): (IngestId, Found)| match Log::resume(&shared, id, found.clone()) {
@@ -163,7 +164,8 @@ impl Logs {
                 tracing::error!(%error, "the logs of ingests cannot be listed, and are not delivered until this node starts again")
             }
         }
-        Self { shared, all: Mutex::new(Some(all)), unread: Mutex::new(is_listed.then_some(unread)) }
+        *shared.unread.lock() = is_listed.then_some(unread);
+        Self { shared, all: Mutex::new(Some(all)) }
     }
 
     /// The log of an ingest. `None` if there is no such ingest, or the node stops.

@@ -105,7 +105,7 @@ impl State {
         self.writer_has_ended && self.sealed.is_empty() && self.copies.is_empty()
     }
 
-    /// All files are gone, and the delivery is aborted.
+    /// All segments are gone, and the delivery is aborted.
     pub fn discard(&mut self) {
         self.sealed.clear();
         self.copies.clear();

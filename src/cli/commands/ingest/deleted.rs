@@ -23,7 +23,9 @@ pub(super) fn list(api: &Api) -> Result<(), Failure> {
 
 pub(super) fn discard(api: &Api, id: String, confirmation: Confirmation) -> Result<(), Failure> {
     confirmation.ask(api.output, &format!("The undelivered data of ingest {id} cannot be recovered. Discard it?"))?;
-    let reply = call!(api, IngestsClient.discard(DiscardRequest { id }))?;
+    // A repetition would not report what the first call has discarded.
+    let reply =
+        api.call_once(|via| async { IngestsClient::new(via).discard(DiscardRequest { id: id.clone() }).await })?;
     match api.output {
         Output::Json => output::json(&reply),
         Output::Table => output::done(api.output, &format!("{} bytes were discarded", reply.bytes)),

@@ -111,7 +111,8 @@ async fn the_backlog_of_a_deleted_ingest_is_discarded_on_all_nodes() {
     let (id, bytes) = (listed["ingests"][1]["id"].as_str().expect("an ID"), &listed["ingests"][1]["bytes"]);
     cluster.kill(3).await.expect("dies");
     let said = ask(&cluster, &["discard", id]).await.expect_err("a node is down");
-    assert!(said.contains("node node-3 does not respond"), "{said}");
+    let discarded = format!("{} bytes were discarded", listed["ingests"][0]["bytes"]);
+    assert!(said.contains(&discarded) && said.contains("node node-3 does not respond"), "{said}");
     cluster.restart(3).await.expect("starts");
     assert_eq!(&ask(&cluster, &["discard", id]).await.expect("succeeds")["bytes"], bytes);
     assert_eq!(ask(&cluster, &["deleted"]).await, Ok(json!({"ingests": [], "absent": []})));

@@ -40,15 +40,17 @@ fn path(state: &State, broker: BrokerId) -> Option<String> {
 }
 
 pub async fn discard(call: Call, r: DiscardRequest) -> ApiResult<DiscardResponse> {
-    let invalid = |_| ApiError::invalid("id: expected the number that `rookery ingest deleted` shows");
-    let id = r.id.trim().parse().map(IngestId).map_err(invalid)?;
+    let unknown =
+        |_| ApiError::not_found("there is no deleted ingest with that ID: `rookery ingest deleted` lists them");
+    let id = r.id.trim().parse().map(IngestId).map_err(unknown)?;
     let caller = call.audited(OPERATOR, "discard ingest", |it: &Caller| it.about().with(format!("id={id}"))).await?;
     if let Some(ingest) = caller.state.ingest(id) {
         return Err(ApiError::precondition(format!("ingest {} still exists: delete it first", ingest.name)));
     }
     caller.note_intent().await?;
     let (replies, absent) = caller.ask_each(DiscardIngest(id)).await;
-    let mut failures = Vec::from_iter(absent.iter().map(|node| format!("node {node} does not respond")));
+    let mut failures =
+        Vec::from_iter(absent.iter().map(|node| format!("node {node} does not respond, or is not upgraded yet")));
     let mut bytes = None;
     for (node, reply) in replies {
         match reply {
