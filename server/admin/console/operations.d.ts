@@ -17,6 +17,7 @@ export type ClientSubscription = { filter: string; qos: number };
 export type ClusterCa = { bundle: string; expires_on: string; fingerprint: string; pending_nodes: Array<string>; rotation: string };
 export type ClusterStatus = { backups: { age: number | null; bytes: number; error: string; interval: number; location: string; node: string; overdue: boolean } | null; bears: string; broken_links: Array<{ fault: string; from: number; to: number }>; drains: Array<{ backlog: Array<string>; backlog_bytes: number | null; clients: number | null; done: boolean; leads: number | null; name: string; node: number; obstacle: string; rate: number; until_restart: boolean }>; groups: Array<{ applied: number; group: number; home: string; leader: number | null; learners: Array<number>; planned: Array<number>; stopped: string; term: number; voters: Array<number> }>; in_minority: boolean; leases: Array<{ incarnation: number; lease: string; name: string; node: number; since: string }>; moves: Array<BrokerMove>; node: number; not_ready_because: string; not_settled_because: string; problems: Array<string>; ready: boolean; round_trips: Array<{ from: number; lost_percent: number; round_trip_ms: number; to: number }>; settings: { replace_after: number; replicas: number; transient_refusals: string } | null; settled: boolean; version: string; warnings: Array<string> };
 export type Crl = { issued_on: string; issuer: string; next_update_on: string | null; revoked: number; url: string; verified: boolean };
+export type DeletedIngest = { broker: string | null; bytes: number; error: string | null; id: string; name: string | null; node: string };
 export type Failure = { errors: Array<{ code: unknown; message: string }>; messages: Array<string>; result: null; success: false };
 export type Flow = { bytes: number; messages: number; name: string; payload?: string; payload_base64?: string; payload_bytes: number };
 export type GroupRole = { group: string; role: string; scope: string };
@@ -167,6 +168,8 @@ export interface Operations {
   listChanges: { request: { after?: number }; result: { changes: Array<Change>; revision: number } };
   describeCa: { request: {  }; result: ClusterCa };
   rotateCa: { request: { step: "start" | "switch" | "finish" | "revert" | "cancel" }; result: ClusterCa };
+  listDeletedIngests: { request: {  }; result: { absent: Array<string>; ingests: Array<DeletedIngest> } };
+  discardIngest: { request: { id: string }; result: { bytes: number } };
   readHistory: { request: {  }; result: { absent: Array<string>; interval_s: number; nodes: Array<NodeHistory> } };
   createJoinToken: { request: { expiration?: number; uses?: number }; result: { ca_pin: string; expires_on: string; join_token: string } };
   listMembers: { request: {  }; result: Array<Member> };
