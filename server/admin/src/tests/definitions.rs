@@ -17,7 +17,8 @@ const NOT_DEFINED: [&str; 6] = [
     // A move disconnects clients, so no file starts one.
     "moveBroker cancelBrokerMove",
     // The cluster.
-    "removeMember drainMember undrainMember recoverShards updateCluster createJoinToken changeSealingKey rotateCa",
+    "removeMember drainMember undrainMember recoverShards updateCluster createJoinToken changeSealingKey rotateCa \
+     discardIngest",
     // Its administrators.
     "createToken revokeToken createConsoleLink beginSignIn finishSignIn signOut setSsoProvider removeSsoProvider \
      grantGroupRole revokeGroupRole",
