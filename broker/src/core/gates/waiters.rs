@@ -91,10 +91,15 @@ struct Run {
 }
 
 /// The position among so many `shards` for a beat. If a lap has to skip shards, the next one begins a shard later.
+///
+/// A fast cluster serves several shards in one beat. So the next beat is about a third of the way around. Otherwise it
+/// would return to those shards, which have few waiters yet.
 fn position_at(beat: u64, shards: u64) -> usize {
     let steps = shards.min(BEATS_PER_LAP);
+    let reaches_all = |stride: &u64| (1..steps).all(|step| !(step * stride).is_multiple_of(steps));
+    let stride = ((steps / 3).max(1)..steps).find(reaches_all).unwrap_or(1);
     let offset = beat / steps % shards.div_ceil(steps);
-    ((beat % steps * shards / steps + offset) % shards) as usize
+    ((beat * stride % steps * shards / steps + offset) % shards) as usize
 }
 
 impl Waiters {
@@ -247,6 +252,18 @@ mod tests {
             let positions = |beats| BTreeSet::from_iter((0..beats).map(|beat| position_at(beat, shards) as u64));
             assert!(positions(BEATS_PER_LAP).last() >= Some(&(shards * 7 / 8)), "{shards}");
             assert_eq!(positions(shards.next_multiple_of(BEATS_PER_LAP)), (0..shards).collect());
+        }
+    }
+
+    #[test]
+    fn a_beat_does_not_return_to_the_shards_that_a_fast_cluster_has_just_served() {
+        for shards in [16, 17, 64, 1024] {
+            let quarter_from =
+                |beat| (0..shards / 4).map(move |next| (position_at(beat, shards) as u64 + next) % shards);
+            for beat in 0..100 {
+                let served = BTreeSet::from_iter((beat..beat + 3).flat_map(quarter_from));
+                assert_eq!(served.len() as u64, shards / 4 * 3, "{shards} shards, beat {beat}");
+            }
         }
     }
 
