@@ -11,6 +11,7 @@ pub mod given;
 pub mod openapi;
 mod route;
 mod router;
+mod turns;
 
 pub(crate) use route::routes;
 pub use route::{ACCOUNT_PATH, BROKER_PATH, NAMESPACE_PATH, ROOT, Route};

@@ -22,6 +22,7 @@ use rookery_metadata::AdminProtocol;
 use super::body::MAX_BODY_BYTES;
 use super::codes::{Failure, NO_PATH};
 use super::cors::readable;
+use super::turns::Turns;
 use super::{BASE, Route, envelope, openapi, route};
 use crate::api::bearer::{ADDRESS, address, bearer};
 use crate::api::{ApiError, ApiResult, Call, Service};
@@ -77,16 +78,16 @@ pub fn router(service: &Service) -> Router {
 
 /// Routes what WebSocket listeners serve with `listeners.serve_http`.
 pub fn client_router(service: &Service) -> Router {
-    let is_for_clients = |it: &&Endpoint| HTTP_PATHS.iter().any(|path| it.path.starts_with(path));
     let elsewhere =
         Endpoint::new("", |_, _| async { (StatusCode::NOT_FOUND, "there is no such path\n").into_response() });
-    route_all(service, service.0.catalog.endpoints.iter().filter(is_for_clients).cloned(), elsewhere)
+    route_all(service, service.0.catalog.endpoints.iter().filter(|it| it.is_for_clients()).cloned(), elsewhere)
 }
 
 fn route_all(service: &Service, endpoints: impl Iterator<Item = Endpoint>, fallback: Endpoint) -> Router {
-    let mut router = Router::new().fallback_service(fallback.handler(service));
+    let turns = Arc::new(Turns::new());
+    let mut router = Router::new().fallback_service(fallback.handler(service, &turns));
     for endpoint in endpoints {
-        let (path, handler) = (endpoint.path.clone(), endpoint.handler(service));
+        let (path, handler) = (endpoint.path.clone(), endpoint.handler(service, &turns));
         // The router matches an empty part anywhere but at the end.
         if let Some(last) = path.rfind('{').filter(|_| path.ends_with('}')) {
             router = router.route(&path[..last], handler.clone());
@@ -136,14 +137,21 @@ impl Endpoint {
         Self { refuse, ..self }
     }
 
-    fn handler(self, service: &Service) -> MethodRouter {
-        let service = service.clone();
+    fn is_for_clients(&self) -> bool {
+        HTTP_PATHS.iter().any(|path| self.path.starts_with(path))
+    }
+
+    fn handler(self, service: &Service, turns: &Arc<Turns>) -> MethodRouter {
+        let (service, turns) = (service.clone(), self.is_for_clients().then(|| turns.clone()));
         any(move |request: Request| async move {
             let (mut parts, body) = request.into_parts();
             let announced = body.size_hint().upper().and_then(|bytes| usize::try_from(bytes).ok());
             let bytes = if self.has_own_budget { 0 } else { announced.unwrap_or(usize::MAX).min(MAX_BODY_BYTES) };
             let answered = catch_in(async {
                 parts.extensions.remove::<Admission>().map_or(Ok(()), |admission| admission.0(bytes))?;
+                if let Some(turns) = &turns {
+                    turns.wait().await;
+                }
                 Ok((self.answer)(Routed { service, parts, path: self.path }, body).await)
             });
             answered.await.unwrap_or_else(|| Err(ApiError::broke_off())).unwrap_or_else(self.refuse)
