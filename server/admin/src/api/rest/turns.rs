@@ -36,6 +36,7 @@ mod tests {
     use std::sync::Arc;
 
     use futures_util::FutureExt as _;
+    use tokio::task::JoinSet;
 
     use super::*;
 
@@ -49,8 +50,8 @@ mod tests {
     async fn another_task_runs_between_a_few_requests_of_a_flood() {
         const REQUESTS: usize = 2000;
         let (turns, begun) = (Arc::new(Turns::new()), Arc::new(AtomicUsize::new(0)));
-        let seen = begun.clone();
-        let other = tokio::spawn(async move {
+        let (mut other, mut requests, seen) = (JoinSet::new(), JoinSet::new(), begun.clone());
+        other.spawn(async move {
             let mut counts = vec![0];
             while counts.last() < Some(&REQUESTS) {
                 yield_now().await;
@@ -60,12 +61,12 @@ mod tests {
         });
         for _ in 0..REQUESTS {
             let (turns, begun) = (turns.clone(), begun.clone());
-            tokio::spawn(async move {
+            requests.spawn(async move {
                 turns.wait().await;
                 begun.fetch_add(1, Ordering::Relaxed)
             });
         }
-        let most = other.await.unwrap().unwrap();
+        let most = other.join_all().await[0].unwrap();
         assert!(most <= 2 * PER_ROUND, "{most}");
     }
 }
