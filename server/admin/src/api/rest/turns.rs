@@ -22,7 +22,8 @@ impl Turns {
 
     /// Waits until a request may begin. It holds nothing afterwards, so a slow request delays no other.
     pub async fn wait(&self) {
-        // Yielding would slow down a lone client. So one request of each round does, and those that arrive meanwhile.
+        // Yielding for every request would slow down a lone client. So only the first request of a round yields. Any
+        // request that arrives while another one is yielding must yield too.
         let is_due = self.requests.fetch_add(1, Ordering::Relaxed).is_multiple_of(PER_ROUND);
         if is_due || self.yielding.available_permits() < PER_ROUND {
             let _permit = self.yielding.acquire().await;
