@@ -9,6 +9,7 @@
 
 mod admit;
 mod confirm;
+mod copies;
 mod read;
 
 use std::borrow::Cow;

@@ -26,6 +26,7 @@ mod bodies;
 mod bursts;
 mod confirm;
 mod connection_limit;
+mod copies;
 mod costs;
 mod dialects;
 mod ends;

@@ -96,6 +96,11 @@ impl Clients {
         })
     }
 
+    /// Whether the connection's socket is gone, and its end waits for its turn.
+    pub fn is_lost(&self, key: ConnKey) -> bool {
+        self.conn(key).is_some_and(|conn| conn.blocked_on == Some(FOR_END))
+    }
+
     /// The turn of a served client has come.
     pub fn end_wait_for_turn(&mut self, key: ConnKey) {
         if let Some(conn) = self.conn_mut(key) {

@@ -351,6 +351,12 @@ impl Gates {
         (self.targets.delay / 2).max(round_trip + round_trip / 4)
     }
 
+    /// How long the commit of a retained message's copy for a queue may take. The copies come on top of the admitted
+    /// publishes, so they get half the delay.
+    pub fn copy_target(&self) -> Duration {
+        self.targets.delay / 2 + 2 * self.targets.round_trip
+    }
+
     /// How long the commit of a feed's report may take.
     pub fn report_target(&self) -> Duration {
         self.targets.of(GateId::Subscribes)

@@ -1,24 +1,22 @@
-//! Lets pages of retained messages wait in the store until the node has memory for them, and the disks have room (P12).
+//! Lets pages of retained messages wait in the store until the node has memory for them, the disks have room (P12), and
+//! the shards keep up (R21).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use rookery_base::clock::Moment;
 use rookery_base::ids::BrokerId;
-use rookery_base::limits::FORWARD_WINDOW_BYTES;
 use rookery_storage::retained::Page;
 
+use super::copies::Copies;
 use super::read::decoded;
 use super::{ConnKey, Core};
 use crate::core::room::WaitList;
 use crate::mqtt::codec::QoS;
 use crate::mqtt::session::{LARGE_BYTES, Message};
 
-/// Bytes of one broker's large pages that a worker may have on their way into queues. Each session gets a copy.
-const UNCOMMITTED_BYTES: usize = FORWARD_WINDOW_BYTES;
-
 #[derive(Debug, Default)]
 pub(super) struct PageAdmission {
-    /// The large pages on their way into queues, with their bytes.
-    uncommitted: BTreeMap<ConnKey, (BrokerId, usize)>,
+    copies: Copies,
     /// Connections that wait for the commit of those pages.
     behind_commits: WaitList,
     /// Connections with reads that wait for room on a disk.
@@ -29,9 +27,9 @@ pub(super) struct PageAdmission {
 
 impl PageAdmission {
     /// The page is on its way into the queue of the connection's session.
-    pub fn queue(&mut self, key: ConnKey, broker: BrokerId, page: &Page) {
+    pub fn queue(&mut self, now: Moment, key: ConnKey, broker: BrokerId, page: &Page) {
         if let Some(bytes) = bytes_if_large(page) {
-            self.uncommitted.insert(key, (broker, bytes));
+            self.copies.begin(now, key, broker, bytes);
         }
     }
 }
@@ -45,15 +43,14 @@ fn has_qos_above_0(page: &Page) -> bool {
     page.found.iter().filter_map(|found| decoded(&found.message)).any(|(_, publish)| publish.qos != QoS::AtMostOnce)
 }
 
-fn room_to_queue(uncommitted: &BTreeMap<ConnKey, (BrokerId, usize)>, broker: BrokerId) -> usize {
-    let own = uncommitted.values().filter(|(of, _)| *of == broker);
-    UNCOMMITTED_BYTES.saturating_sub(own.map(|(_, bytes)| bytes).sum())
-}
-
 impl Core {
     /// Whether the client gets the page now. If not, the page is read again when its turn has come.
     pub(super) fn admit_page(&mut self, key: ConnKey, filter: &str, page: &Page) -> bool {
         let Some(client) = self.clients.served(key).filter(|_| !page.found.is_empty()) else { return true };
+        // If its session stays, the next connection reads the page.
+        if self.clients.is_lost(key) {
+            return false;
+        }
         let broker = client.broker();
         let options = self.tenants[client.tenant()].options(key, filter);
         let is_queued = client.session().feed().is_some() && options.is_some_and(|it| it.qos != QoS::AtMostOnce);
@@ -68,7 +65,7 @@ impl Core {
         let admission = &mut self.retention.admission;
         if !large.all(|(_, publish)| self.room.fits(broker, &Message::new(publish.topic, &publish))) {
             admission.without_room.push(broker, key, bytes);
-        } else if is_queued && room_to_queue(&admission.uncommitted, broker) == 0 {
+        } else if is_queued && admission.copies.room(broker) == 0 {
             admission.behind_commits.push(broker, key, bytes);
         } else {
             return true;
@@ -88,16 +85,18 @@ impl Core {
 
     /// A shard has committed the page of a connection, which may have ended since.
     pub(in crate::core) fn on_page_committed(&mut self, key: ConnKey) {
-        if self.retention.admission.uncommitted.remove(&key).is_some() {
+        if self.retention.admission.copies.finish(self.clock, self.gates.copy_target(), key) {
             self.repeat_queued_pages();
         }
     }
 
     /// Has the next flush request the waiting pages that fit now.
     pub(super) fn repeat_pages(&mut self) {
-        let PageAdmission { behind_commits, without_room, .. } = &mut self.retention.admission;
-        behind_commits.retain(|key| self.clients.served(key).is_some());
-        without_room.retain(|key| self.clients.served(key).is_some());
+        let PageAdmission { copies, behind_commits, without_room, .. } = &mut self.retention.admission;
+        copies.tick(self.clock, self.gates.copy_target());
+        let is_open = |key| self.clients.served(key).is_some() && !self.clients.is_lost(key);
+        behind_commits.retain(is_open);
+        without_room.retain(is_open);
         for key in without_room.take(|broker| self.room.left(broker)) {
             self.repeat_page(key);
         }
@@ -120,8 +119,8 @@ impl Core {
     }
 
     fn repeat_queued_pages(&mut self) {
-        let PageAdmission { uncommitted, behind_commits, .. } = &mut self.retention.admission;
-        for key in behind_commits.take(|broker| room_to_queue(uncommitted, broker)) {
+        let PageAdmission { copies, behind_commits, .. } = &mut self.retention.admission;
+        for key in behind_commits.take(|broker| copies.room(broker)) {
             self.repeat_page(key);
         }
     }

@@ -165,7 +165,7 @@ impl Core {
         }
         let waits = self.routes.await_unsent(route, broker, Waiter::Page(key));
         if waits {
-            self.retention.admission.queue(key, broker, page);
+            self.retention.admission.queue(self.clock, key, broker, page);
         }
         client.session_mut().feed_mut().into_iter().for_each(|feed| feed.copies.awaits_commit = waits);
     }

@@ -46,7 +46,7 @@ fn store(messages: impl IntoIterator<Item = Publish>) -> Table {
 }
 
 /// A subscriber with a persistent session.
-fn session(w: &mut World, client: &str, filter: &str) -> ConnKey {
+pub(super) fn session(w: &mut World, client: &str, filter: &str) -> ConnKey {
     let connect = Connect { client_id: client.into(), ..sessions::durable(false) };
     let (conn, _) = w.connecting_as(World::admitted(client), connect);
     let effects = w.subscribe(conn, filter, QoS::AtLeastOnce);
@@ -175,7 +175,7 @@ fn sessions_that_stop_reading_hold_a_bounded_amount_beyond_the_limit_and_then_ma
 fn retained_messages_go_into_the_queues_of_sessions_a_few_at_a_time() {
     let (mut w, _) = world();
     let table = store([Publish { payload: vec![7; 1_000_000].into(), ..message("t", 0) }]);
-    let all = Vec::from_iter((0..12).map(|n| session(&mut w, &format!("c{n}"), "t")));
+    let all = Vec::from_iter((0..16).map(|n| session(&mut w, &format!("c{n}"), "t")));
     let mut reads = w.flush();
     let mut served = Vec::new();
     while !reads.is_empty() {
@@ -186,7 +186,7 @@ fn retained_messages_go_into_the_queues_of_sessions_a_few_at_a_time() {
         reads = w.settle(Vec::new());
         served.push(all.iter().flat_map(|conn| read(&mut w, *conn)).count());
     }
-    assert_eq!(served, [5, 5, 2]);
+    assert_eq!(served, [1, 2, 4, 5, 4]);
 }
 
 #[test]
