@@ -89,7 +89,7 @@ async fn measure(script: &Path, load: Load, scale: Scale, logs: &Path, history: 
         load,
         scale,
         hold: HOLD,
-        target: &Target { nodes: vec![address], password: None, tls: None },
+        target: &Target { nodes: vec![address], password: None, tls: None, http: None },
         cgroups: &[cgroup],
         record: &|measurement| history.record(Event::Measured { fault, measurement }),
         peak: &Notify::new(),

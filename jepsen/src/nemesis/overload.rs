@@ -12,7 +12,7 @@ use super::{Hit, Nemesis};
 use crate::cluster::{MQTT_PORT, TLS_PORT, until};
 use crate::hosts::Host;
 use crate::machine::cgroup::Throttle;
-use crate::overload::{Experiment, HOLD, Load, Target, Tls, probe_during, with_clients};
+use crate::overload::{Experiment, HOLD, Http, Load, Target, Tls, probe_during, with_clients};
 use crate::workloads::{Env, Stage};
 
 const LEASES_LOST: &str = "rookery_lease_lapsed_total ";
@@ -60,12 +60,20 @@ impl Nemesis<'_> {
         let bottleneck = Cell::new(None);
         let search = async { bottleneck.set(self.find_bottleneck(self.plan.scale.throttle(load)).await) };
         let run = with_clients(load.is_ramp().then_some(search).into_iter(), experiment.run());
+        let connect_over_http = Cell::new(Duration::ZERO);
+        let run = async {
+            let Some(http) = neighbour.http.as_ref().filter(|_| load == Load::Http) else { return run.await };
+            let (done, [open, new]) = http.probe_during(run).await?;
+            record(Measurement::QuietRequest(open.as_micros() as Time));
+            connect_over_http.set(new);
+            done
+        };
         let ((done, connect), call) = probe_during(administer, neighbour.probe_during(run)).await;
         done?;
         if load.is_ramp() {
             record(Measurement::Bottleneck(bottleneck.get().map(str::to_owned)));
         }
-        record(Measurement::QuietConnect(connect.as_micros() as Time));
+        record(Measurement::QuietConnect(connect.max(connect_over_http.get()).as_micros() as Time));
         record(Measurement::Administration(call.as_micros() as Time));
         self.end(fault);
         // A node that has restarted counts from 0.
@@ -76,15 +84,17 @@ impl Nemesis<'_> {
 
     /// Creates a broker with the default limits.
     async fn load_target(&self, tenant: &mut Stage, broker: &str) -> Result<Target> {
-        let password = Some(tenant.default_broker(broker).await?.shared_password().await?);
+        let password = tenant.default_broker(broker).await?.shared_password().await?;
+        let ports = self.cluster.hosts.all().iter().filter_map(|host| host.rest.clone()).collect();
+        let (http, password) = (Some(Http::new(ports, password.clone())), Some(password));
         let (network, members) = (&self.cluster.network, self.cluster.hosts.nodes());
         let at = |port| members.iter().map(|node| (network.address(*node), port).into()).collect();
         if !self.plan.scale.tls {
-            return Ok(Target { nodes: at(MQTT_PORT), password, tls: None });
+            return Ok(Target { nodes: at(MQTT_PORT), password, tls: None, http });
         }
         let name = format!("{broker}.{}.rookery.localhost", tenant.env.namespace);
         let tls = Tls::new(&self.cluster.ca(members[0])?, name, network.fleet_addresses())?;
-        Ok(Target { nodes: at(TLS_PORT), password, tls: Some(tls) })
+        Ok(Target { nodes: at(TLS_PORT), password, tls: Some(tls), http })
     }
 
     /// Asks the nodes in turn, until one names a throttled resource and the broker of the load.

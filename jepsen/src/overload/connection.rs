@@ -12,7 +12,7 @@ use socket2::SockRef;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpSocket;
 
-use super::Tls;
+use super::{Http, Tls};
 use crate::mqtt::Stream;
 use crate::mqtt::wire::{self, Connect, Packet, Publish, Version};
 
@@ -26,6 +26,8 @@ pub struct Target {
     /// It admits every client ID. `None` for a broker that wants no login.
     pub password: Option<String>,
     pub tls: Option<Tls>,
+    /// `None` for a broker that is not Rookery.
+    pub http: Option<Http>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

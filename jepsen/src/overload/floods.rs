@@ -231,7 +231,7 @@ mod tests {
     use super::*;
 
     fn missing(request: Request, acknowledged: &[u64], found: &[u64]) -> Vec<u64> {
-        let target = &Target { nodes: Vec::new(), password: None, tls: None };
+        let target = &Target { nodes: Vec::new(), password: None, tls: None, http: None };
         let mut flooder = Flooder { target, place: 0, request, padding: &[], sent: 0, owed: BTreeSet::new() };
         acknowledged.iter().for_each(|number| flooder.acknowledged(*number));
         found.iter().for_each(|number| flooder.found(*number));

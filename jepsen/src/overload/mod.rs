@@ -1,13 +1,14 @@
 //! Offers a throttled broker more work than it can do, and measures what it still gets done.
 //!
 //! Each load prepares its sessions at full speed, throttles the nodes, measures their capacity, and then exceeds it.
-//! It uses only MQTT and cgroups, so the broker need not be Rookery.
+//! Except for `http`, it uses only MQTT and cgroups, so the broker need not be Rookery.
 
 mod churn;
 mod connection;
 mod demand;
 mod devices;
 mod floods;
+mod http;
 mod probe;
 mod ramp;
 mod scale;
@@ -30,6 +31,7 @@ use tokio::time::{sleep, timeout};
 pub use self::connection::Target;
 use self::demand::{Demand, Pace};
 use self::floods::Request;
+pub use self::http::Http;
 pub use self::probe::probe_during;
 use self::ramp::Ramp;
 pub use self::scale::Scale;
@@ -70,6 +72,8 @@ pub enum Load {
     Retained,
     /// messages of 16 kB for offline sessions, on slow disks
     Bulk,
+    /// messages of 1 kB over HTTP, from thousands of connections
+    Http,
     /// slow subscribers of a retained message of 1 MB
     Readers,
     /// clients come and go for the time of --hold, and the nodes must not grow
@@ -87,7 +91,7 @@ impl Load {
 
     /// Whether it rises until it exceeds the capacity, however large that is.
     pub fn is_ramp(self) -> bool {
-        matches!(self, Self::Connects | Self::Subscribes | Self::Queued | Self::Retained | Self::Bulk)
+        matches!(self, Self::Connects | Self::Subscribes | Self::Queued | Self::Retained | Self::Bulk | Self::Http)
     }
 }
 
@@ -115,6 +119,7 @@ impl Experiment<'_> {
                 Load::Queued => self.flood(Request::Queued, 1000).await,
                 Load::Retained => self.flood(Request::Retained, 1000).await,
                 Load::Bulk => self.flood(Request::Queued, 16_000).await,
+                Load::Http => self.http().await,
                 Load::Readers => self.readers().await,
                 Load::Churn => self.churn().await,
                 Load::Cpu | Load::Disk => {

@@ -67,6 +67,8 @@ pub enum Measurement {
     Audit { acknowledged: usize, missing: usize },
     /// The longest time that a new client of another broker needed to connect.
     QuietConnect(Time),
+    /// The longest time that a publish over HTTP took for a client of another broker, over an open connection.
+    QuietRequest(Time),
     /// The longest time that a call to the administration API took: a change over gRPC, or a read over REST.
     Administration(Time),
     /// The throttled resource that a node's metrics have named as the bottleneck, together with the broker of the load.

@@ -15,7 +15,7 @@ use crate::history::{Effect, Entry, Event, SECOND, Time};
 const USEFUL_SHARE: f64 = 0.8;
 /// How much longer an impatient fleet may take to return than a patient one.
 const RETURN_FACTOR: f64 = 1.5;
-/// The bound on the 99th percentile of the quiet tenant's PUBACK latency.
+/// The bound on the 99th percentile of the quiet tenant's PUBACK latency, and on each of its HTTP publishes.
 const QUIET_LATENCY: Time = SECOND;
 /// A client of another broker must get in before an impatient one would give up.
 const QUIET_CONNECT: Time = 5 * SECOND;
@@ -35,6 +35,7 @@ pub enum Bar {
     QuietDisconnects,
     QuietLatency,
     QuietConnects,
+    QuietRequests,
     Administration,
     Bottleneck,
     Leases,
@@ -55,6 +56,7 @@ impl Bar {
             Self::QuietDisconnects => "quiet-disconnected",
             Self::QuietLatency => "quiet-slow",
             Self::QuietConnects => "quiet-locked-out",
+            Self::QuietRequests => "quiet-slow-http",
             Self::Administration => "slow-administration",
             Self::Bottleneck => "bottleneck-unnamed",
             Self::Leases => "lease",
@@ -75,6 +77,7 @@ impl Bar {
             Self::QuietDisconnects => "disconnects of the quiet tenant (0)",
             Self::QuietLatency => "99% of the quiet tenant's PUBACKs (within 1 s)",
             Self::QuietConnects => "slowest connect to another broker (within 5 s)",
+            Self::QuietRequests => "slowest HTTP publish to another broker (within 1 s)",
             Self::Administration => "slowest call of an administrator (within 5 s)",
             Self::Bottleneck => "bottleneck that the metrics name with the broker (a throttled one)",
             Self::Leases => "leases lost (0)",
@@ -207,6 +210,9 @@ impl Trial {
             }
             Measurement::QuietConnect(took) => {
                 self.add(Bar::QuietConnects, took <= QUIET_CONNECT, format!("{:.1} s", seconds(took)), position);
+            }
+            Measurement::QuietRequest(took) => {
+                self.add(Bar::QuietRequests, took <= QUIET_LATENCY, format!("{:.2} s", seconds(took)), position);
             }
             Measurement::Administration(took) => {
                 self.add(Bar::Administration, took <= ADMINISTRATION, format!("{:.1} s", seconds(took)), position);

@@ -80,6 +80,13 @@ fn the_clients_of_another_broker_must_get_in() {
 }
 
 #[test]
+fn another_broker_must_be_served_over_http() {
+    let found = |seconds| Overloaded::new().found_with([Measurement::QuietRequest(seconds * SECOND)]);
+    assert_eq!(found(1), NOTHING);
+    assert_eq!(found(2), ["quiet-slow-http"]);
+}
+
+#[test]
 fn the_bottleneck_must_be_named() {
     let found = |named| Overloaded::new().found_with([Measurement::Bottleneck(named)]);
     assert_eq!(found(Some("disk".to_owned())), NOTHING);
