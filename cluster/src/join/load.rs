@@ -32,7 +32,8 @@ pub struct Load {
 pub struct Overload {
     /// The broker.
     pub broker: BrokerId,
-    /// `logins`, `connects`, `subscribes` or `publishes`, which wait for admission, or `messages`, which saturate a worker.
+    /// `logins`, `connects`, `subscribes`, `publishes` or `HTTP requests`, which wait for admission, or `messages`, which
+    /// saturate a worker.
     pub work: String,
     /// How many clients of all brokers wait at the node.
     pub waiting: u64,

@@ -86,7 +86,7 @@ pub struct Overload {
     /// 16 bytes, big-endian.
     #[prost(bytes = "bytes", tag = "1")]
     pub broker: ::prost::bytes::Bytes,
-    /// "logins", "connects", "subscribes", "publishes" or "messages".
+    /// "logins", "connects", "subscribes", "publishes", "HTTP requests" or "messages".
     #[prost(string, tag = "2")]
     pub work: ::prost::alloc::string::String,
     /// How many clients of all brokers wait at the node.

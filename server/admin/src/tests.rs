@@ -74,6 +74,7 @@ mod roles;
 mod search;
 mod sign_in;
 mod throttle;
+mod turns;
 mod usage;
 mod users;
 mod viewers;

@@ -1,7 +1,7 @@
 //! The open connections of one port of the API, and which of them makes room when the port is full.
 //!
 //! A connection without a credential, or without a request, is closed for a new one. Requests of tenants cannot take all
-//! connections. So an administrator always gets in.
+//! connections, and those of one tenant leave some for the others. So an administrator always gets in.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,6 +19,8 @@ use super::error::{ApiError, ApiErrorKind};
 /// One in so many connections is kept for administrators, and half of these for those of the cluster. The port is crowded
 /// when no more than these are free.
 const RESERVED: usize = 8;
+/// One in so many connections, taken from that reserve, is for brokers that hold few. As many are for such accounts.
+const SPARE: usize = 32;
 
 /// What full ports have done.
 #[derive(Debug, Default)]
@@ -56,6 +58,15 @@ struct Table {
     entries: BTreeMap<u64, Entry>,
     /// How many entries are [`Entry::is_busy`].
     busy: usize,
+    /// Only payers that have a connection.
+    by_payer: BTreeMap<Payer, Held>,
+}
+
+/// The connections of one payer.
+#[derive(Clone, Copy, Debug, Default)]
+struct Held {
+    all: usize,
+    busy: usize,
 }
 
 #[derive(Debug)]
@@ -78,33 +89,61 @@ impl Entry {
 
 impl Table {
     /// The connection that makes room: one without a credential, of the address that has most of them. Otherwise the one
-    /// that has had no request for longest. Those of administrators come last.
+    /// that has had no request for longest. Those of brokers that hold few come later, and those of administrators last.
     fn least_needed(&self, now: Moment, protected: Duration) -> Option<u64> {
         let unknown = || self.entries.iter().filter(|(_, entry)| entry.payer.is_none());
         let mut by_source = BTreeMap::<Source, usize>::new();
         unknown().for_each(|(_, entry)| *by_source.entry(entry.source).or_default() += 1);
         let overdue = unknown().filter(|(_, entry)| now.since(entry.opened) >= protected);
         let overdue = overdue.min_by_key(|(_, entry)| std::cmp::Reverse(by_source[&entry.source]));
-        let idle = |of_client: bool| {
-            let is_meant = |payer| matches!(payer, Payer::Broker(_)) == of_client;
+        let idle = |is_meant: &dyn Fn(Payer) -> bool| {
             let idle = self.entries.iter().filter(|(_, it)| it.requests == 0 && it.payer.is_some_and(is_meant));
             idle.min_by_key(|(_, entry)| entry.used)
         };
-        let found = overdue.or_else(|| idle(true)).or_else(|| idle(false).filter(|_| by_source.is_empty()));
-        found.map(|(number, _)| *number)
+        let is_client = |payer| matches!(payer, Payer::Broker(_));
+        // Many new connections soon make room by themselves: they are refused, or become overdue.
+        let are_many_new = by_source.values().sum::<usize>() > self.entries.len() / SPARE;
+        let few = if are_many_new { self.few() } else { 0 };
+        let found = overdue.or_else(|| idle(&|payer| is_client(payer) && self.held(payer).all > few));
+        found.or_else(|| idle(&|_| by_source.is_empty())).map(|(number, _)| *number)
+    }
+
+    fn held(&self, payer: Payer) -> Held {
+        self.by_payer.get(&payer).copied().unwrap_or_default()
+    }
+
+    /// A payer with so many connections is not the reason for a crowded port.
+    fn few(&self) -> usize {
+        self.by_payer.values().map(|held| held.all / SPARE).max().unwrap_or(0)
     }
 
     fn change(&mut self, number: u64, change: impl FnOnce(&mut Entry)) {
         let Some(entry) = self.entries.get_mut(&number) else { return };
-        self.busy -= usize::from(entry.is_busy());
+        let (payer, was_busy) = (entry.payer, entry.is_busy());
         change(entry);
-        self.busy += usize::from(entry.is_busy());
+        if let Some(payer) = entry.payer {
+            let held = self.by_payer.entry(payer).or_default();
+            held.all += 1;
+            held.busy += usize::from(entry.is_busy());
+            self.busy += usize::from(entry.is_busy());
+        }
+        self.subtract(payer, was_busy);
     }
 
     fn remove(&mut self, number: u64) -> Option<Entry> {
         let entry = self.entries.remove(&number)?;
-        self.busy -= usize::from(entry.is_busy());
+        self.subtract(entry.payer, entry.is_busy());
         Some(entry)
+    }
+
+    fn subtract(&mut self, payer: Option<Payer>, is_busy: bool) {
+        let Some((payer, held)) = payer.and_then(|payer| Some((payer, self.by_payer.get_mut(&payer)?))) else { return };
+        held.all -= 1;
+        held.busy -= usize::from(is_busy);
+        self.busy -= usize::from(is_busy);
+        if held.all == 0 {
+            self.by_payer.remove(&payer);
+        }
     }
 }
 
@@ -174,7 +213,7 @@ impl Connection {
     /// The current request has a valid credential of `payer`. With `None`, the connection keeps the payer that it has.
     ///
     /// # Errors
-    /// The connections that are not busy are kept for administrators.
+    /// The connections that are not busy are kept for administrators, or for other tenants.
     pub fn admit(&self, payer: Option<Payer>) -> Result<(), ApiError> {
         let (mut table, most) = (self.all.table.lock(), self.all.most);
         let Some(entry) = table.entries.get(&self.number) else { return Ok(()) };
@@ -184,7 +223,10 @@ impl Connection {
             Payer::Account(_) => most / RESERVED / 2,
             Payer::Cluster => 0,
         };
-        if table.busy - usize::from(entry.is_busy()) >= most - reserved {
+        let (busy, limit) = (table.busy - usize::from(entry.is_busy()), most - reserved);
+        let own = table.held(payer).busy - usize::from(entry.is_busy() && entry.payer == Some(payer));
+        // Beyond its limit, a payer leaves as many of the spare connections free as it holds in all.
+        if busy >= limit && busy + own >= limit + most / SPARE {
             self.all.crowding.refused.fetch_add(1, Ordering::Relaxed);
             let why = "too many connections of this port have requests in progress; nothing was changed: try again";
             return Err(ApiError::new(ApiErrorKind::Unavailable, why));
@@ -198,9 +240,9 @@ impl Connection {
     /// Whether the client should close the connection after this answer, because hardly any more fit.
     pub fn should_leave(&self) -> bool {
         let table = self.all.table.lock();
-        let is_admin = |entry: &Entry| matches!(entry.payer, Some(Payer::Account(_) | Payer::Cluster));
+        let may_stay = |payer| !matches!(payer, Payer::Broker(_)) || table.held(payer).all <= table.few();
         table.entries.len() > self.all.most - self.all.most / RESERVED
-            && !table.entries.get(&self.number).is_some_and(is_admin)
+            && !table.entries.get(&self.number).and_then(|entry| entry.payer).is_some_and(may_stay)
     }
 
     /// Its socket is closed. Requests may outlive that for a moment.
@@ -261,5 +303,32 @@ mod tests {
         assert_eq!(filled.each_ref().map(Vec::len), [14, 1, 1]);
         drop(filled);
         assert!(asking(&all, DEVICE).is_some());
+    }
+
+    #[test]
+    fn p16_requests_of_one_tenant_leave_connections_for_the_others() {
+        let all = Connections::new(256, Duration::ZERO, Arc::default());
+        let fill = |payer| std::iter::from_fn(|| asking(&all, payer)).collect::<Vec<_>>();
+        let brokers = [1, 2, 3, 4, 5].map(|id| fill(Payer::Broker(BrokerId(id))));
+        assert_eq!(brokers.each_ref().map(Vec::len), [224, 4, 2, 1, 1]);
+        assert!(asking(&all, Payer::Broker(BrokerId(6))).is_none());
+        let accounts = [1, 2].map(|id| fill(Payer::Account(AccountId(id))));
+        assert_eq!(accounts.each_ref().map(Vec::len), [8, 4]);
+    }
+
+    #[test]
+    fn p16_a_broker_with_few_connections_keeps_them_when_another_crowds_the_port() {
+        let all = Connections::new(64, Duration::from_secs(1), Arc::default());
+        let quiet = asking(&all, Payer::Broker(BrokerId(2))).unwrap();
+        quiet.end_request();
+        let flood = Vec::from_iter(std::iter::from_fn(|| asking(&all, DEVICE)));
+        assert!(flood[0].should_leave() && !quiet.should_leave());
+        let mut new = Vec::from_iter(std::iter::from_fn(|| enter(&all, 0, 1)));
+        assert_eq!((flood.len(), new.len()), (56, 7));
+        flood[0].end_request();
+        new.push(enter(&all, 0, 1).unwrap());
+        assert!(flood[0].evicted().now_or_never().is_some() && quiet.evicted().now_or_never().is_none());
+        drop((quiet, flood, new));
+        assert!(all.table.lock().by_payer.is_empty());
     }
 }

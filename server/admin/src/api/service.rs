@@ -23,6 +23,7 @@ use super::audit::Refusals;
 use super::authenticate::{Identity, WRONG_TOKENS};
 use super::health::Seen;
 use super::refused::Refused;
+use super::rest::Turns;
 use super::search::Searches;
 use super::sign_ins::SignIns;
 use super::uses::Uses;
@@ -106,6 +107,7 @@ pub(super) struct Shared {
     pub searches: Searches,
     pub secret_guesses: Throttle<GuessTarget, AccountId>,
     pub dry_runs: Quota,
+    pub turns: Turns,
     /// In a dry run: the push subscriptions whose destinations a real call would have checked.
     pub deferred_checks: Mutex<Vec<Push>>,
     /// In a dry run: its only caller, whom the real service has authenticated.
@@ -124,6 +126,7 @@ impl Shared {
             searches: Searches::default(),
             secret_guesses: Throttle::new(SECRET_GUESSES),
             dry_runs: Quota::new(DRY_RUNS),
+            turns: Turns::new(tools.clock.clone()),
             deferred_checks: Mutex::default(),
             dry_run: None,
             metadata,
@@ -142,6 +145,11 @@ impl Service {
     /// What it was given.
     pub fn tools(&self) -> &Tools {
         &self.0.tools
+    }
+
+    /// The broker with the most waiting HTTP requests, and their number, if one has waited long since the last call.
+    pub fn take_request_backlog(&self) -> Option<(BrokerId, usize)> {
+        self.0.turns.take_backlog()
     }
 
     /// This node's copy of the metadata, which may lag behind.

@@ -24,6 +24,8 @@ use crate::client::testing::Script;
 
 /// The client's credential.
 pub const SECRET: &str = "the.clients.token";
+/// The credential of a client with the same rights in another broker.
+pub const NEIGHBOUR_SECRET: &str = "the.neighbours.token";
 
 /// The node.
 pub struct Fake {
@@ -162,9 +164,13 @@ fn decoded(packet: &[u8]) -> Publish {
 
 impl Node for Fake {
     fn admit(&self, request: AuthRequest) -> BoxFuture<'_, Result<Admitted, Denied>> {
-        let right = request.password.as_deref() == Some(SECRET.as_bytes());
         let own_id = request.client_id.is_empty() || request.client_id == "till";
-        Box::pin(async move { if right && own_id { Ok(self.client()) } else { Err(Denied::UnknownPassword) } })
+        let admitted = match request.password.as_deref().map(str::from_utf8) {
+            Some(Ok(SECRET)) if own_id => Ok(self.client()),
+            Some(Ok(NEIGHBOUR_SECRET)) if own_id => Ok(Admitted { broker: BrokerId(10), ..self.client() }),
+            _ => Err(Denied::UnknownPassword),
+        };
+        Box::pin(async move { admitted })
     }
 
     fn admit_program(&self, broker: BrokerId, token: &ApiToken) -> Option<Admitted> {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use rookery_admin::api::Service;
 use rookery_base::disk::PacedDisk;
 use rookery_base::ids::BrokerId;
 use rookery_base::thread_times::{self, ThreadTimes};
@@ -31,6 +32,7 @@ const MEASURE_EVERY: Duration = Duration::from_secs(2);
 /// Runs for ever. `shard_threads`: their name and number.
 pub async fn watch(
     admin: Arc<Admin>,
+    api: Service,
     host: Arc<dyn Host>,
     shard_threads: (&str, u32),
     disk: PacedDisk,
@@ -49,11 +51,13 @@ pub async fn watch(
         let percent = |busy: Duration| (100.0 * busy.div_duration_f64(elapsed).min(1.0)) as u32;
         let worker_percent = percent(thread_times::busiest_named(&threads_before, &threads, WORKER_THREADS));
         let flooding = floods.measure(worker_percent, elapsed, || admin.cells.cluster().usage.traffic());
+        let requests = api.take_request_backlog().map(overload_of_requests);
         let load = Load {
             cpu_percent: percent(thread_times::busiest(&threads_before, &threads, shard_threads)),
             disk_percent: percent(disk.busy_time().saturating_sub(disk_before)),
             overload: overload(backlog(&admin.cells))
                 .or_else(|| overload_of_logins(&admin.cells))
+                .or(requests)
                 .or_else(|| flooding.map(overload_of_messages)),
             shortages: shortages(&admin),
             disk_shortage: disk_shortage(&admin.cells),
@@ -81,6 +85,10 @@ fn overload(backlog: Backlog) -> Option<Overload> {
 fn overload_of_logins(cells: &Cells) -> Option<Overload> {
     let backlog = cells.cluster().admission.login_backlog()?;
     Some(Overload { broker: backlog.broker, work: "logins".to_owned(), waiting: backlog.waiting as u64 })
+}
+
+fn overload_of_requests((broker, waiting): (BrokerId, usize)) -> Overload {
+    Overload { broker, work: "HTTP requests".to_owned(), waiting: waiting as u64 }
 }
 
 fn overload_of_messages(broker: BrokerId) -> Overload {

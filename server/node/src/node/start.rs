@@ -282,8 +282,15 @@ impl Node {
             false => {
                 let certificates = ApiCertificates::new(config, certificates);
                 Some(
-                    ApiPorts::open(config, service, health.clone(), certificates, clock.clone(), &services.budgets)
-                        .await?,
+                    ApiPorts::open(
+                        config,
+                        service.clone(),
+                        health.clone(),
+                        certificates,
+                        clock.clone(),
+                        &services.budgets,
+                    )
+                    .await?,
                 )
             }
         };
@@ -295,7 +302,7 @@ impl Node {
         tasks.spawn(usage::record(admin.clone()));
         tasks.spawn(sys_totals::collect(admin.clone()));
         let (shards, is_saturated) = ((SHARD_THREADS, shard_thread_count(config) as u32), stores.is_saturated.clone());
-        tasks.spawn(load::watch(admin.clone(), host.clone(), shards, stores.paced.clone(), is_saturated));
+        tasks.spawn(load::watch(admin.clone(), service, host.clone(), shards, stores.paced.clone(), is_saturated));
         tasks.spawn(recovery::follow(files.node, metadata.clone(), groups.clone()));
         keep_certificate(&mut tasks, config, tls.clone(), &authority);
         tasks.spawn(latency_warning::watch(files.node, metadata.clone(), peers.distances()));

@@ -15,6 +15,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use hyper::service::Service as _;
 use hyper_util::service::TowerToHyperService;
+use rookery_base::ids::BrokerId;
 use rookery_base::panics::catch_in;
 use rookery_edge::listeners::upgrade::HTTP_PATHS;
 use rookery_metadata::AdminProtocol;
@@ -22,7 +23,6 @@ use rookery_metadata::AdminProtocol;
 use super::body::MAX_BODY_BYTES;
 use super::codes::{Failure, NO_PATH};
 use super::cors::readable;
-use super::turns::Turns;
 use super::{BASE, Route, envelope, openapi, route};
 use crate::api::bearer::{ADDRESS, address, bearer};
 use crate::api::{ApiError, ApiResult, Call, Service};
@@ -84,10 +84,9 @@ pub fn client_router(service: &Service) -> Router {
 }
 
 fn route_all(service: &Service, endpoints: impl Iterator<Item = Endpoint>, fallback: Endpoint) -> Router {
-    let turns = Arc::new(Turns::new());
-    let mut router = Router::new().fallback_service(fallback.handler(service, &turns));
+    let mut router = Router::new().fallback_service(fallback.handler(service));
     for endpoint in endpoints {
-        let (path, handler) = (endpoint.path.clone(), endpoint.handler(service, &turns));
+        let (path, handler) = (endpoint.path.clone(), endpoint.handler(service));
         // The router matches an empty part anywhere but at the end.
         if let Some(last) = path.rfind('{').filter(|_| path.ends_with('}')) {
             router = router.route(&path[..last], handler.clone());
@@ -141,17 +140,14 @@ impl Endpoint {
         HTTP_PATHS.iter().any(|path| self.path.starts_with(path))
     }
 
-    fn handler(self, service: &Service, turns: &Arc<Turns>) -> MethodRouter {
-        let (service, turns) = (service.clone(), self.is_for_clients().then(|| turns.clone()));
+    fn handler(self, service: &Service) -> MethodRouter {
+        let service = service.clone();
         any(move |request: Request| async move {
             let (mut parts, body) = request.into_parts();
             let announced = body.size_hint().upper().and_then(|bytes| usize::try_from(bytes).ok());
             let bytes = if self.has_own_budget { 0 } else { announced.unwrap_or(usize::MAX).min(MAX_BODY_BYTES) };
             let answered = catch_in(async {
                 parts.extensions.remove::<Admission>().map_or(Ok(()), |admission| admission.0(bytes))?;
-                if let Some(turns) = &turns {
-                    turns.wait().await;
-                }
                 Ok((self.answer)(Routed { service, parts, path: self.path }, body).await)
             });
             answered.await.unwrap_or_else(|| Err(ApiError::broke_off())).unwrap_or_else(self.refuse)
@@ -160,6 +156,12 @@ impl Endpoint {
 }
 
 impl Routed {
+    /// Waits behind the earlier requests of the same broker. Every endpoint for clients calls this before it does their
+    /// work. `broker` returns `None` if the request has no valid credential.
+    pub async fn wait_for_turn(&self, broker: impl FnOnce() -> Option<BrokerId>) {
+        self.service.0.turns.wait(|| Some(self.service.tools().messages.node().holder(broker()?))).await;
+    }
+
     /// The parts of the path that have names, as the URL has them.
     pub fn named_parts(&self) -> impl Iterator<Item = (&str, &str)> {
         let texts = self.parts.uri.path().splitn(self.path.split('/').count(), '/');

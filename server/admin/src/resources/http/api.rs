@@ -55,7 +55,10 @@ pub fn register(catalog: &mut Catalog) {
 
 async fn respond(operation: Operation, request: Routed, body: Body) -> Response {
     readable(match request.parts.method {
-        Method::OPTIONS => preflight("GET, POST"),
+        Method::OPTIONS => {
+            request.wait_for_turn(|| None).await;
+            preflight("GET, POST")
+        }
         _ => answer(operation, &request, body).await.unwrap_or_else(|failure| match operation {
             Operation::Subscribe => subscribe::refusal(&request, &failure),
             Operation::Publish | Operation::Ask => envelope::failure(&failure),
@@ -74,7 +77,34 @@ struct AdmittedRequest<'a> {
     from: SocketAddr,
 }
 
+impl AdmittedRequest<'_> {
+    async fn wait_for_turn(&self) {
+        self.request.wait_for_turn(|| Some(self.by.broker)).await;
+    }
+}
+
 async fn answer(operation: Operation, request: &Routed, body: Body) -> Result<Response, Failure> {
+    let admitted = match check(operation, request).await {
+        Ok(admitted) => admitted,
+        Err(failure) => {
+            request.wait_for_turn(|| None).await;
+            return Err(failure);
+        }
+    };
+    // This refusal does not wait, because the port is short of connections.
+    if let Some(connection) = request.parts.extensions.get::<Arc<Connection>>() {
+        connection.admit(Some(Payer::Broker(admitted.by.broker)))?;
+    }
+    admitted.wait_for_turn().await;
+    match operation {
+        Operation::Publish => publish::publish(admitted, body).await,
+        Operation::Subscribe => subscribe::subscribe(admitted).await,
+        Operation::Ask => ask::ask(admitted, body).await,
+    }
+}
+
+/// Checks the method, the URL and the credential.
+async fn check(operation: Operation, request: &Routed) -> Result<AdmittedRequest<'_>, Failure> {
     let (method, fields) = match operation {
         Operation::Publish => (Method::POST, fields::PUBLISH),
         Operation::Subscribe => (Method::GET, fields::SUBSCRIBE),
@@ -89,15 +119,7 @@ async fn answer(operation: Operation, request: &Routed, body: Body) -> Result<Re
     let topic = topic.map_err(|_| Failure::new(INVALID, "the topic in the URL is not UTF-8"))?.into_owned();
     let from = SocketAddr::new(request.address().unwrap_or(Ipv4Addr::UNSPECIFIED.into()), 0);
     let by = admit::admit(request, &given, from).await?;
-    if let Some(connection) = request.parts.extensions.get::<Arc<Connection>>() {
-        connection.admit(Some(Payer::Broker(by.broker)))?;
-    }
-    let admitted = AdmittedRequest { request, messages: &request.service.tools().messages, by, topic, given, from };
-    match operation {
-        Operation::Publish => publish::publish(admitted, body).await,
-        Operation::Subscribe => subscribe::subscribe(admitted).await,
-        Operation::Ask => ask::ask(admitted, body).await,
-    }
+    Ok(AdmittedRequest { request, messages: &request.service.tools().messages, by, topic, given, from })
 }
 
 impl From<Refused> for Failure {

@@ -19,8 +19,10 @@ const MAX_LINES_BYTES: usize = 4 << 20;
 const MAX_PACKETS_BYTES: usize = 16 << 20;
 /// Most messages in a body.
 const MAX_LINES: usize = 10_000;
-/// If properties from the URL add more bytes than this to a line, the task yields to other requests after that line.
-const CHEAP_PROPERTIES_BYTES: usize = 256;
+/// A request waits for another turn whenever it has parsed so many bytes. That takes about as long as a small request.
+const TURN_BYTES: usize = 32 << 10;
+/// Each line counts for at least so many of them.
+const LEAST_LINE_BYTES: usize = 1 << 10;
 /// Most refused messages that an answer lists.
 const MAX_LISTED: usize = 100;
 
@@ -65,7 +67,7 @@ async fn lines(
     memory: &mut BodyMemory,
 ) -> Result<(Vec<usize>, Vec<Checked>), Failure> {
     let usual = usual(&admitted.given, admitted.by.settings.qos());
-    let (mut numbers, mut packets, mut bytes) = (Vec::new(), Vec::new(), 0);
+    let (mut numbers, mut packets, mut bytes, mut parsed) = (Vec::new(), Vec::new(), 0, 0);
     for (number, line) in (1..).zip(body.split(|byte| *byte == b'\n')) {
         if line.trim_ascii().is_empty() {
             continue;
@@ -85,8 +87,10 @@ async fn lines(
         }
         // The packets take the place of the body.
         memory.hold(bytes).await?;
-        if packet.bytes() > line.len() + CHEAP_PROPERTIES_BYTES {
-            tokio::task::yield_now().await;
+        parsed += packet.bytes().max(line.len()).max(LEAST_LINE_BYTES);
+        while parsed >= TURN_BYTES {
+            parsed -= TURN_BYTES;
+            admitted.wait_for_turn().await;
         }
         numbers.push(number);
         packets.push(packet);

@@ -12,6 +12,7 @@ use axum::response::{IntoResponse as _, Response};
 use futures_util::StreamExt as _;
 use rookery_base::blocking::spawn_blocking;
 use rookery_base::clock::UnixMillis;
+use rookery_base::ids::BrokerId;
 use rookery_edge::admission::ceilings_of;
 use rookery_edge::auth::{IngestKey, Lifetime};
 use rookery_edge::local::MAX_DRAINED_BYTES;
@@ -58,6 +59,7 @@ where
     F: Future<Output = Result<Response, Refusal>> + Send + 'static,
 {
     let respond = move |request: Routed, body| async move {
+        request.wait_for_turn(|| broker_of_key(&request)).await;
         let answer = match request.parts.method == method {
             true => answer(request, body).await,
             false => Err(Refusal(StatusCode::METHOD_NOT_ALLOWED, format!("the method must be {method}"))),
@@ -86,6 +88,11 @@ fn answer(value: Value) -> Response {
 fn key(request: &Routed) -> Result<&str, Refusal> {
     let shown = request.header("x-api-key").map(str::trim).or_else(|| request.bearer());
     shown.ok_or_else(|| Refusal(StatusCode::UNAUTHORIZED, "no key: send it as `X-API-Key: KEY`".to_owned()))
+}
+
+fn broker_of_key(request: &Routed) -> Option<BrokerId> {
+    let key = request.service.ingest_key(&request.service.view(), key(request).ok()?).ok()?;
+    Some(key.ingest.broker)
 }
 
 /// This node's log for what is sent with the request's key or access token, and that key.
