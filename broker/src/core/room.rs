@@ -106,6 +106,11 @@ impl WaitList {
         self.0.entry(broker).or_default().push_back((key, bytes));
     }
 
+    /// For a connection that has had its turn in vain.
+    pub fn push_front(&mut self, broker: BrokerId, key: ConnKey, bytes: usize) {
+        self.0.entry(broker).or_default().push_front((key, bytes));
+    }
+
     pub fn has(&self, broker: BrokerId) -> bool {
         self.0.contains_key(&broker)
     }

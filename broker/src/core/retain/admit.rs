@@ -1,10 +1,11 @@
 //! Lets pages of retained messages wait in the store until the node has memory for them, the disks have room (P12), and
 //! the shards keep up (R21).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rookery_base::clock::Moment;
 use rookery_base::ids::BrokerId;
+use rookery_base::quota::Ticket;
 use rookery_storage::retained::Page;
 
 use super::copies::Copies;
@@ -19,6 +20,10 @@ pub(super) struct PageAdmission {
     copies: Copies,
     /// Connections that wait for the commit of those pages.
     behind_commits: WaitList,
+    /// Those whose turn has come, until their pages are read again.
+    rereading: BTreeSet<ConnKey>,
+    /// The same with their brokers, until the next tick. Others wait behind these, but not for long behind a slow client.
+    recently_woken: BTreeMap<ConnKey, BrokerId>,
     /// Connections with reads that wait for room on a disk.
     without_disk: BTreeSet<ConnKey>,
     /// Connections that wait for room in the node's pool.
@@ -27,10 +32,26 @@ pub(super) struct PageAdmission {
 
 impl PageAdmission {
     /// The page is on its way into the queue of the connection's session.
-    pub fn queue(&mut self, now: Moment, key: ConnKey, broker: BrokerId, page: &Page) {
+    pub fn queue(&mut self, now: Moment, key: ConnKey, broker: BrokerId, page: &Page, is_shard_stalled: bool) {
         if let Some(bytes) = bytes_if_large(page) {
-            self.copies.begin(now, key, broker, bytes);
+            self.copies.begin(key, broker, Ticket::new(now, bytes), is_shard_stalled);
         }
+    }
+
+    /// Whether a page of so many bytes may go into a queue now. If not, its connection waits.
+    fn may_queue(&mut self, key: ConnKey, broker: BrokerId, bytes: usize) -> bool {
+        let had_turn = self.rereading.remove(&key);
+        self.recently_woken.remove(&key);
+        let others_wait = self.behind_commits.has(broker) || self.recently_woken.values().any(|of| *of == broker);
+        if (had_turn || !others_wait) && self.copies.room(broker) > 0 {
+            return true;
+        }
+        if had_turn {
+            self.behind_commits.push_front(broker, key, bytes);
+        } else {
+            self.behind_commits.push(broker, key, bytes);
+        }
+        false
     }
 }
 
@@ -65,9 +86,7 @@ impl Core {
         let admission = &mut self.retention.admission;
         if !large.all(|(_, publish)| self.room.fits(broker, &Message::new(publish.topic, &publish))) {
             admission.without_room.push(broker, key, bytes);
-        } else if is_queued && admission.copies.room(broker) == 0 {
-            admission.behind_commits.push(broker, key, bytes);
-        } else {
+        } else if !is_queued || admission.may_queue(key, broker, bytes) {
             return true;
         }
         self.stats.memory_waits += 1;
@@ -92,11 +111,14 @@ impl Core {
 
     /// Has the next flush request the waiting pages that fit now.
     pub(super) fn repeat_pages(&mut self) {
-        let PageAdmission { copies, behind_commits, without_room, .. } = &mut self.retention.admission;
+        let PageAdmission { copies, behind_commits, rereading, recently_woken, without_room, .. } =
+            &mut self.retention.admission;
         copies.tick(self.clock, self.gates.copy_target());
         let is_open = |key| self.clients.served(key).is_some() && !self.clients.is_lost(key);
         behind_commits.retain(is_open);
         without_room.retain(is_open);
+        rereading.retain(|key| is_open(*key));
+        recently_woken.clear();
         for key in without_room.take(|broker| self.room.left(broker)) {
             self.repeat_page(key);
         }
@@ -121,6 +143,9 @@ impl Core {
     fn repeat_queued_pages(&mut self) {
         let PageAdmission { copies, behind_commits, .. } = &mut self.retention.admission;
         for key in behind_commits.take(|broker| copies.room(broker)) {
+            let admission = &mut self.retention.admission;
+            admission.rereading.insert(key);
+            admission.recently_woken.extend(self.clients.served(key).map(|client| (key, client.broker())));
             self.repeat_page(key);
         }
     }

@@ -26,20 +26,28 @@ pub(super) struct Copies {
 impl Copies {
     /// The bytes that the broker may add. Unless this is 0, its next page may exceed them.
     pub fn room(&self, broker: BrokerId) -> usize {
-        // A window forgets stalled work, but a stalled page still takes memory.
+        let room = self.windows.get(&broker).map_or(PUBLISH_FLOOR, |it| it.size().saturating_sub(it.in_flight()));
+        // A page for a stalled shard gives up its room in the window, but still takes memory.
         let own = self.uncommitted.values().filter(|(of, _)| *of == broker);
-        let size = self.windows.get(&broker).map_or(PUBLISH_FLOOR, Window::size).min(MOST_BYTES);
-        size.saturating_sub(own.map(|(_, ticket)| ticket.amount()).sum())
+        room.min(MOST_BYTES.saturating_sub(own.map(|(_, ticket)| ticket.amount()).sum()))
     }
 
-    pub fn begin(&mut self, now: Moment, key: ConnKey, broker: BrokerId, bytes: usize) {
-        self.uncommitted.insert(key, (broker, Ticket::new(now, bytes)));
+    /// A connection's page is sent to its shard.
+    pub fn begin(&mut self, key: ConnKey, broker: BrokerId, ticket: Ticket, is_shard_stalled: bool) {
+        self.uncommitted.insert(key, (broker, ticket));
+        if !is_shard_stalled {
+            self.window(broker).begin(ticket);
+        }
+    }
+
+    fn window(&mut self, broker: BrokerId) -> &mut Window {
+        self.windows.entry(broker).or_insert_with(|| Window::new(PUBLISH_FLOOR))
     }
 
     /// The connection's page is committed. Returns whether it was a large one.
     pub fn finish(&mut self, now: Moment, target: Duration, key: ConnKey) -> bool {
         let Some((broker, ticket)) = self.uncommitted.remove(&key) else { return false };
-        let window = self.windows.entry(broker).or_insert_with(|| Window::new(PUBLISH_FLOOR));
+        let window = self.window(broker);
         window.finish(now, ticket);
         window.expire(now, target);
         true

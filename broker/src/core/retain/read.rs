@@ -165,7 +165,8 @@ impl Core {
         }
         let waits = self.routes.await_unsent(route, broker, Waiter::Page(key));
         if waits {
-            self.retention.admission.queue(self.clock, key, broker, page);
+            let is_stalled = self.routes.stalled_for(route, self.clock).is_some();
+            self.retention.admission.queue(self.clock, key, broker, page, is_stalled);
         }
         client.session_mut().feed_mut().into_iter().for_each(|feed| feed.copies.awaits_commit = waits);
     }

@@ -1,5 +1,7 @@
 //! Large retained messages that are copied into the queues of many sessions. These tests answer in place of the shards.
 
+use std::assert_matches;
+
 use rookery_base::ids::GroupId;
 use rookery_shard::worker_api::FeedEvent;
 use rookery_storage::retained::{Page, Pages};
@@ -52,10 +54,14 @@ impl Readers {
     /// Commits all copies after `delay`, and returns how many follow.
     fn commit(&mut self, delay: Duration) -> usize {
         self.w.now = self.w.now + delay;
+        self.acknowledge();
+        self.copy()
+    }
+
+    fn acknowledge(&mut self) {
         for (&shard, &through) in &self.sent {
             self.w.step(Input::Feed(&FeedEvent::Appended { shard, through }));
         }
-        self.copy()
     }
 }
 
@@ -65,6 +71,27 @@ fn p16_copies_in_flight_follow_the_delay_of_their_commits() {
     assert_eq!(readers.copy(), 2);
     assert_eq!([20; 3].map(|millis| readers.commit(Duration::from_millis(millis))), [4, 8, 16]);
     assert_eq!([1; 3].map(|seconds| readers.commit(Duration::from_secs(seconds))), [5, 5, 3]);
+}
+
+#[test]
+fn copies_that_are_never_committed_give_up_their_room() {
+    let mut readers = Readers::new();
+    assert_eq!(readers.copy(), 2);
+    readers.w.now = readers.w.now + Duration::from_secs(3);
+    readers.w.step(Input::Tick);
+    assert_eq!(readers.copy(), 2);
+}
+
+#[test]
+fn a_new_reader_does_not_overtake_those_that_wait() {
+    let mut readers = Readers::new();
+    assert_eq!(readers.copy(), 2);
+    let new = bodies::session(&mut readers.w, "new", "#");
+    assert_matches!(readers.w.flush()[..], [Effect::ReadRetained { .. }]);
+    readers.acknowledge();
+    readers.reading.push(new);
+    assert_eq!(readers.copy(), 4);
+    assert!(readers.w.core.clients.served(new).expect("is connected").is_reading("#"));
 }
 
 #[test]
