@@ -103,12 +103,6 @@ impl Quota {
         self.0.lock().ledger.held(holder)
     }
 
-    /// The holder with the most waiters, and their number.
-    pub fn longest_queue(&self) -> Option<(Holder, usize)> {
-        let inner = self.0.lock();
-        inner.waiting.iter().map(|(holder, queue)| (*holder, queue.by_ticket.len())).max_by_key(|(_, len)| *len)
-    }
-
     /// See [`Ledger::must_leave`].
     pub fn must_leave(&self, holder: &Holder) -> u64 {
         self.0.lock().ledger.must_leave(holder)

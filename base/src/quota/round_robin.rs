@@ -34,6 +34,11 @@ impl<K: Copy + Ord, T> RoundRobin<K, T> {
         self.queues.contains_key(&tenant)
     }
 
+    /// The tenants that have items, and how many.
+    pub fn lengths(&self) -> impl Iterator<Item = (K, usize)> {
+        self.queues.iter().map(|(tenant, queue)| (*tenant, queue.len()))
+    }
+
     /// Adds an item behind the others of its tenant.
     pub fn push(&mut self, tenant: K, item: T) {
         let queue = self.queues.entry(tenant).or_default();

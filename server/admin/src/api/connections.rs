@@ -16,10 +16,11 @@ use tokio::sync::Notify;
 
 use super::error::{ApiError, ApiErrorKind};
 
-/// One in so many connections is kept for administrators, and half of these for those of the cluster. The port is crowded
-/// when no more than these are free.
+/// The port is crowded when no more than one in so many connections is free. Busy brokers cannot take these, and busy
+/// accounts only half of them.
 const RESERVED: usize = 8;
-/// One in so many connections, taken from that reserve, is for brokers that hold few. As many are for such accounts.
+/// One in so many connections is for brokers that hold few, and as many are for accounts that hold few. Both come out of
+/// the reserve. The rest of it is for the cluster's administrators.
 const SPARE: usize = 32;
 
 /// What full ports have done.
@@ -217,6 +218,8 @@ impl Connection {
     pub fn admit(&self, payer: Option<Payer>) -> Result<(), ApiError> {
         let (mut table, most) = (self.all.table.lock(), self.all.most);
         let Some(entry) = table.entries.get(&self.number) else { return Ok(()) };
+        // The connection's last payer need not be this request's, because a proxy mixes tenants.
+        let own = payer.map_or(0, |it| table.held(it).busy - usize::from(entry.is_busy() && entry.payer == payer));
         let Some(payer) = payer.or(entry.payer) else { return Ok(()) };
         let reserved = match payer {
             Payer::Broker(_) => most / RESERVED,
@@ -224,7 +227,6 @@ impl Connection {
             Payer::Cluster => 0,
         };
         let (busy, limit) = (table.busy - usize::from(entry.is_busy()), most - reserved);
-        let own = table.held(payer).busy - usize::from(entry.is_busy() && entry.payer == Some(payer));
         // Beyond its limit, a payer leaves as many of the spare connections free as it holds in all.
         if busy >= limit && busy + own >= limit + most / SPARE {
             self.all.crowding.refused.fetch_add(1, Ordering::Relaxed);
@@ -314,6 +316,17 @@ mod tests {
         assert!(asking(&all, Payer::Broker(BrokerId(6))).is_none());
         let accounts = [1, 2].map(|id| fill(Payer::Account(AccountId(id))));
         assert_eq!(accounts.each_ref().map(Vec::len), [8, 4]);
+    }
+
+    #[test]
+    fn p16_a_request_is_not_refused_for_the_last_broker_on_its_connection() {
+        let all = Connections::new(64, Duration::ZERO, Arc::default());
+        let proxy = asking(&all, DEVICE).unwrap();
+        proxy.end_request();
+        let _flood = Vec::from_iter(std::iter::from_fn(|| asking(&all, DEVICE)));
+        proxy.begin_request();
+        let admitted = [None, Some(DEVICE), Some(Payer::Broker(BrokerId(2)))].map(|payer| proxy.admit(payer).is_ok());
+        assert_eq!(admitted, [true, false, true]);
     }
 
     #[test]

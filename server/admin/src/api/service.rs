@@ -147,7 +147,7 @@ impl Service {
         &self.0.tools
     }
 
-    /// The broker with the most waiting HTTP requests, and their number, if one has waited long since the last call.
+    /// If an HTTP request has waited long since the last call: the broker with the most waiting ones, and how many wait in all.
     pub fn take_request_backlog(&self) -> Option<(BrokerId, usize)> {
         self.0.turns.take_backlog()
     }

@@ -16,6 +16,7 @@ mod turns;
 pub(crate) use route::routes;
 pub use route::{ACCOUNT_PATH, BROKER_PATH, NAMESPACE_PATH, ROOT, Route};
 pub use router::{Admission, Endpoint, Routed, client_router, no_path, router};
+pub use turns::Lane;
 pub(super) use turns::Turns;
 
 /// What the paths of all routes begin with.

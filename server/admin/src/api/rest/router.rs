@@ -15,7 +15,6 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use hyper::service::Service as _;
 use hyper_util::service::TowerToHyperService;
-use rookery_base::ids::BrokerId;
 use rookery_base::panics::catch_in;
 use rookery_edge::listeners::upgrade::HTTP_PATHS;
 use rookery_metadata::AdminProtocol;
@@ -23,7 +22,7 @@ use rookery_metadata::AdminProtocol;
 use super::body::MAX_BODY_BYTES;
 use super::codes::{Failure, NO_PATH};
 use super::cors::readable;
-use super::{BASE, Route, envelope, openapi, route};
+use super::{BASE, Lane, Route, envelope, openapi, route};
 use crate::api::bearer::{ADDRESS, address, bearer};
 use crate::api::{ApiError, ApiResult, Call, Service};
 
@@ -156,10 +155,9 @@ impl Endpoint {
 }
 
 impl Routed {
-    /// Waits behind the earlier requests of the same broker. Every endpoint for clients calls this before it does their
-    /// work. `broker` returns `None` if the request has no valid credential.
-    pub async fn wait_for_turn(&self, broker: impl FnOnce() -> Option<BrokerId>) {
-        self.service.0.turns.wait(|| Some(self.service.tools().messages.node().holder(broker()?))).await;
+    /// Waits behind the earlier requests in the same lane. Every endpoint for clients calls this before it does their work.
+    pub async fn wait_for_turn(&self, lane: impl FnOnce() -> Lane) {
+        self.service.0.turns.wait(lane).await;
     }
 
     /// The parts of the path that have names, as the URL has them.

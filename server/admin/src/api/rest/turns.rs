@@ -1,66 +1,152 @@
 //! Paces the requests of clients, so that no administrator and no other broker waits behind thousands of them (R21).
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-
-use rookery_base::clock::SharedClock;
+use parking_lot::Mutex;
+use rookery_base::clock::{Moment, SharedClock};
 use rookery_base::ids::BrokerId;
 use rookery_base::limits::ADMISSION_DELAY;
-use rookery_base::quota::{Holder, Limits, Quota};
+use rookery_base::quota::RoundRobin;
+use tokio::sync::oneshot;
 use tokio::task::yield_now;
 
-/// So many requests of one broker may begin before all other ready tasks have run. All brokers together get twice as many.
-const PER_ROUND: u64 = 32;
+/// So many requests may begin before all other ready tasks have run.
+const PER_ROUND: usize = 32;
+/// Requests that were given up stay in the queue until it has this length, or twice that of its last pruning.
+const LEAST_PRUNED: usize = 1024;
+
+/// Where a request waits. The lanes take turns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Lane {
+    /// Requests without a valid credential.
+    Unauthenticated,
+    /// A broker's new requests.
+    Requests(BrokerId),
+    /// Its batches that are partly parsed. They hold memory, so they do not wait behind new requests.
+    Batches(BrokerId),
+}
+
+impl Lane {
+    fn broker(self) -> Option<BrokerId> {
+        match self {
+            Self::Unauthenticated => None,
+            Self::Requests(broker) | Self::Batches(broker) => Some(broker),
+        }
+    }
+}
 
 /// The queue of clients' requests. The runtime serves ready tasks in order, so the wait must happen outside of it.
 pub(in crate::api) struct Turns {
-    /// A request holds a permit while it lets the other tasks run.
-    yielding: Quota,
-    requests: AtomicU64,
-    /// Whether a request has waited for longer than [`ADMISSION_DELAY`] since [`Turns::take_backlog`].
-    was_late: AtomicBool,
+    queue: Mutex<Queue>,
     clock: SharedClock,
+}
+
+#[derive(Default)]
+struct Queue {
+    requests: usize,
+    /// The requests of this round. They let the other tasks run before they begin.
+    yielding: usize,
+    /// With the lane and the arrival of each.
+    waiting: RoundRobin<Lane, (Lane, Moment, oneshot::Sender<()>)>,
+    pruned_len: usize,
+    /// Whether a broker's request has waited for longer than [`ADMISSION_DELAY`] since [`Turns::take_backlog`].
+    was_late: bool,
+}
+
+impl Queue {
+    /// Yielding for every request would slow down a lone client. So only the first request of a round yields, and any
+    /// request that arrives while another one is yielding.
+    fn must_yield(&mut self) -> bool {
+        let is_due = self.requests.is_multiple_of(PER_ROUND);
+        self.requests = self.requests.wrapping_add(1);
+        is_due || self.yielding > 0
+    }
+
+    /// `None` if the request is in this round. Otherwise the receiver resolves when it is in a later one.
+    fn enter(&mut self, now: Moment, lane: Lane) -> Option<oneshot::Receiver<()>> {
+        if self.yielding < PER_ROUND {
+            self.yielding += 1;
+            return None;
+        }
+        if self.waiting.len() >= LEAST_PRUNED.max(2 * self.pruned_len) {
+            self.waiting.retain(|(_, _, grant)| !grant.is_closed());
+            self.pruned_len = self.waiting.len();
+        }
+        let (grant, granted) = oneshot::channel();
+        self.waiting.push(lane, (lane, now, grant));
+        Some(granted)
+    }
+
+    /// Passes a place in the round on to the next lane.
+    fn leave(&mut self, now: Moment) {
+        while let Some((lane, arrived, grant)) = self.waiting.pop() {
+            self.was_late |= lane.broker().is_some() && now.since(arrived) > ADMISSION_DELAY;
+            if grant.send(()).is_ok() {
+                return;
+            }
+        }
+        self.yielding -= 1;
+    }
+}
+
+/// A request's place in the queue or in the round. It leaves when this is dropped.
+struct Place<'a> {
+    turns: &'a Turns,
+    /// `None` once it is in the round.
+    granted: Option<oneshot::Receiver<()>>,
+}
+
+impl Drop for Place<'_> {
+    fn drop(&mut self) {
+        let is_in_round = self.granted.as_mut().is_none_or(|granted| {
+            granted.close();
+            granted.try_recv().is_ok()
+        });
+        if is_in_round {
+            let now = self.turns.clock.now();
+            self.turns.queue.lock().leave(now);
+        }
+    }
 }
 
 impl Turns {
     pub fn new(clock: SharedClock) -> Self {
-        let yielding = Quota::new(Limits { node: 2 * PER_ROUND, ..Limits::NONE });
-        Self { yielding, requests: AtomicU64::new(0), was_late: AtomicBool::new(false), clock }
+        Self { queue: Mutex::default(), clock }
     }
 
-    /// Waits until a request may begin. It holds nothing afterwards, so a slow request delays no other. `broker` is
-    /// called only if the request must wait. Requests without a broker share one queue.
-    pub async fn wait(&self, broker: impl FnOnce() -> Option<Holder>) {
-        // Yielding for every request would slow down a lone client. So only the first request of a round yields. Any
-        // request that arrives while another one is yielding must yield too.
-        let is_due = self.requests.fetch_add(1, Ordering::Relaxed).is_multiple_of(PER_ROUND);
-        if is_due || self.yielding.held(&Holder::NODE) > 0 {
-            let holder = broker().unwrap_or_else(|| Holder::NODE.client("unauthenticated"));
-            let began = self.clock.now();
-            // Boxed, so that the futures of all requests stay small.
-            let _permit = Box::pin(self.yielding.take(holder, 1)).await;
-            if self.clock.now().since(began) > ADMISSION_DELAY {
-                self.was_late.store(true, Ordering::Relaxed);
-            }
-            yield_now().await;
+    /// Waits until a request may begin. It holds nothing afterwards, so a slow request delays no other. `lane` is
+    /// called only if the request must wait.
+    pub async fn wait(&self, lane: impl FnOnce() -> Lane) {
+        if !self.queue.lock().must_yield() {
+            return;
         }
+        let (now, lane) = (self.clock.now(), lane());
+        let mut place = Place { turns: self, granted: self.queue.lock().enter(now, lane) };
+        if let Some(granted) = &mut place.granted {
+            // The queue drops no sender whose receiver is open.
+            let _ = granted.await;
+            place.granted = None;
+        }
+        yield_now().await;
     }
 
-    /// The broker with the most waiting requests, and their number, if a request was late since the last call.
+    /// If a broker's request was late since the last call: the broker with the longest lane, and the number of all
+    /// waiting requests.
     pub fn take_backlog(&self) -> Option<(BrokerId, usize)> {
-        let was_late = self.was_late.swap(false, Ordering::Relaxed);
-        let (holder, waiting) = self.yielding.longest_queue().filter(|_| was_late)?;
-        Some((holder.broker_id()?, waiting))
+        let mut queue = self.queue.lock();
+        let was_late = std::mem::take(&mut queue.was_late);
+        let (_, broker) = queue.waiting.lengths().filter_map(|(lane, len)| Some((len, lane.broker()?))).max()?;
+        was_late.then_some((broker, queue.waiting.len()))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::pin::Pin;
     use std::sync::Arc;
-    use std::sync::atomic::AtomicU32;
+    use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
     use std::time::Duration;
 
     use futures_util::FutureExt as _;
-    use rookery_base::clock::{Clock, Moment, SystemClock, UnixMillis};
+    use rookery_base::clock::{Clock, SystemClock, UnixMillis};
     use tokio::task::JoinSet;
 
     use super::*;
@@ -68,7 +154,10 @@ mod tests {
     #[tokio::test]
     async fn a_lone_client_rarely_waits() {
         let turns = Turns::new(Arc::new(SystemClock));
-        assert_eq!((0..10 * PER_ROUND).filter(|_| turns.wait(|| None).now_or_never().is_none()).count(), 10);
+        assert_eq!(
+            (0..10 * PER_ROUND).filter(|_| turns.wait(|| Lane::Unauthenticated).now_or_never().is_none()).count(),
+            10
+        );
     }
 
     /// Each reading is later than the last one by this time.
@@ -84,22 +173,42 @@ mod tests {
         }
     }
 
+    /// Begins so many requests in each lane.
+    fn waiting(turns: &Turns, lanes: [(Lane, usize); 3]) -> Vec<Pin<Box<impl Future<Output = ()>>>> {
+        let lanes = lanes.into_iter().flat_map(|(lane, count)| std::iter::repeat_n(lane, count));
+        let mut requests = Vec::from_iter(lanes.map(|lane| Box::pin(turns.wait(move || lane))));
+        assert!(requests.iter_mut().all(|request| request.now_or_never().is_none()));
+        requests
+    }
+
+    const FLOODS: [(Lane, usize); 3] =
+        [(Lane::Unauthenticated, 200), (Lane::Requests(BrokerId(1)), 100), (Lane::Requests(BrokerId(2)), 50)];
+
     #[tokio::test]
-    async fn the_longest_queue_is_a_backlog_only_while_requests_are_late() {
-        for (step, backlog) in [(Duration::ZERO, None), (2 * ADMISSION_DELAY, Some((BrokerId(1), 68)))] {
+    async fn the_broker_with_the_longest_queue_is_named_only_while_requests_are_late() {
+        for (step, backlog) in [(Duration::ZERO, None), (2 * ADMISSION_DELAY, Some((BrokerId(1), 316)))] {
             let turns = Turns::new(Arc::new(Stepping(step, AtomicU32::new(0))));
-            let brokers = [[BrokerId(1); 100].as_slice(), &[BrokerId(2); 50]].concat();
-            let wait = |broker| Box::pin(turns.wait(move || Some(Holder::NODE.broker(broker))));
-            let mut requests = Vec::from_iter(brokers.into_iter().map(wait));
-            assert!(requests.iter_mut().all(|request| request.now_or_never().is_none()));
+            let mut requests = waiting(&turns, FLOODS);
+            requests.drain(..2);
             assert_eq!([turns.take_backlog(), turns.take_backlog()], [backlog, None]);
         }
     }
 
     #[tokio::test]
+    async fn requests_that_are_given_up_leave_nothing_behind() {
+        let turns = Turns::new(Arc::new(SystemClock));
+        let requests = waiting(&turns, FLOODS);
+        (0..10 * LEAST_PRUNED).for_each(|_| assert!(turns.wait(|| Lane::Unauthenticated).now_or_never().is_none()));
+        assert!(turns.queue.lock().waiting.len() <= LEAST_PRUNED);
+        drop(requests);
+        let queue = turns.queue.lock();
+        assert_eq!((queue.yielding, queue.waiting.len()), (0, 0));
+    }
+
+    #[tokio::test]
     async fn another_task_runs_between_a_few_requests_of_a_flood() {
-        const REQUESTS: u64 = 2000;
-        let (turns, begun) = (Arc::new(Turns::new(Arc::new(SystemClock))), Arc::new(AtomicU64::new(0)));
+        const REQUESTS: usize = 2000;
+        let (turns, begun) = (Arc::new(Turns::new(Arc::new(SystemClock))), Arc::new(AtomicUsize::new(0)));
         let (mut other, mut requests, seen) = (JoinSet::new(), JoinSet::new(), begun.clone());
         other.spawn(async move {
             let mut counts = vec![0];
@@ -112,7 +221,7 @@ mod tests {
         for _ in 0..REQUESTS {
             let (turns, begun) = (turns.clone(), begun.clone());
             requests.spawn(async move {
-                turns.wait(|| None).await;
+                turns.wait(|| Lane::Unauthenticated).await;
                 begun.fetch_add(1, Ordering::Relaxed)
             });
         }

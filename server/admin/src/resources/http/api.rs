@@ -29,7 +29,7 @@ use crate::api::rest::codes::{
 };
 use crate::api::rest::cors::{preflight, readable};
 use crate::api::rest::given::Given;
-use crate::api::rest::{BASE, BROKER_PATH, Endpoint, Routed, envelope};
+use crate::api::rest::{BASE, BROKER_PATH, Endpoint, Lane, Routed, envelope};
 
 /// What a request does.
 #[derive(Clone, Copy)]
@@ -56,7 +56,7 @@ pub fn register(catalog: &mut Catalog) {
 async fn respond(operation: Operation, request: Routed, body: Body) -> Response {
     readable(match request.parts.method {
         Method::OPTIONS => {
-            request.wait_for_turn(|| None).await;
+            request.wait_for_turn(|| Lane::Unauthenticated).await;
             preflight("GET, POST")
         }
         _ => answer(operation, &request, body).await.unwrap_or_else(|failure| match operation {
@@ -77,17 +77,11 @@ struct AdmittedRequest<'a> {
     from: SocketAddr,
 }
 
-impl AdmittedRequest<'_> {
-    async fn wait_for_turn(&self) {
-        self.request.wait_for_turn(|| Some(self.by.broker)).await;
-    }
-}
-
 async fn answer(operation: Operation, request: &Routed, body: Body) -> Result<Response, Failure> {
     let admitted = match check(operation, request).await {
         Ok(admitted) => admitted,
         Err(failure) => {
-            request.wait_for_turn(|| None).await;
+            request.wait_for_turn(|| Lane::Unauthenticated).await;
             return Err(failure);
         }
     };
@@ -95,7 +89,7 @@ async fn answer(operation: Operation, request: &Routed, body: Body) -> Result<Re
     if let Some(connection) = request.parts.extensions.get::<Arc<Connection>>() {
         connection.admit(Some(Payer::Broker(admitted.by.broker)))?;
     }
-    admitted.wait_for_turn().await;
+    request.wait_for_turn(|| Lane::Requests(admitted.by.broker)).await;
     match operation {
         Operation::Publish => publish::publish(admitted, body).await,
         Operation::Subscribe => subscribe::subscribe(admitted).await,

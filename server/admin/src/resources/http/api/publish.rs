@@ -11,7 +11,7 @@ use super::note::{Note, usual};
 use super::{AdmittedRequest, code};
 use crate::api::rest::body::BODY_DEADLINE;
 use crate::api::rest::codes::{Failure, INVALID, MAYBE_PUBLISHED, NOT_JSON, TOO_LARGE, UNAVAILABLE};
-use crate::api::rest::envelope;
+use crate::api::rest::{Lane, envelope};
 
 /// Largest body with several messages, bytes.
 const MAX_LINES_BYTES: usize = 4 << 20;
@@ -19,10 +19,10 @@ const MAX_LINES_BYTES: usize = 4 << 20;
 const MAX_PACKETS_BYTES: usize = 16 << 20;
 /// Most messages in a body.
 const MAX_LINES: usize = 10_000;
-/// A request waits for another turn whenever it has parsed so many bytes. That takes about as long as a small request.
-const TURN_BYTES: usize = 32 << 10;
-/// Each line counts for at least so many of them.
-const LEAST_LINE_BYTES: usize = 1 << 10;
+/// A batch waits for another turn whenever the lines that it has parsed, and their packets, add up to so many bytes.
+const TURN_BYTES: usize = 64 << 10;
+/// Each packet counts for at least so many of them.
+const LEAST_MESSAGE_BYTES: usize = 1 << 10;
 /// Most refused messages that an answer lists.
 const MAX_LISTED: usize = 100;
 
@@ -69,6 +69,11 @@ async fn lines(
     let usual = usual(&admitted.given, admitted.by.settings.qos());
     let (mut numbers, mut packets, mut bytes, mut parsed) = (Vec::new(), Vec::new(), 0, 0);
     for (number, line) in (1..).zip(body.split(|byte| *byte == b'\n')) {
+        if parsed >= TURN_BYTES {
+            parsed = 0;
+            admitted.request.wait_for_turn(|| Lane::Batches(admitted.by.broker)).await;
+        }
+        parsed += line.len() + 1;
         if line.trim_ascii().is_empty() {
             continue;
         }
@@ -87,11 +92,7 @@ async fn lines(
         }
         // The packets take the place of the body.
         memory.hold(bytes).await?;
-        parsed += packet.bytes().max(line.len()).max(LEAST_LINE_BYTES);
-        while parsed >= TURN_BYTES {
-            parsed -= TURN_BYTES;
-            admitted.wait_for_turn().await;
-        }
+        parsed += packet.bytes().max(LEAST_MESSAGE_BYTES);
         numbers.push(number);
         packets.push(packet);
     }

@@ -12,7 +12,6 @@ use axum::response::{IntoResponse as _, Response};
 use futures_util::StreamExt as _;
 use rookery_base::blocking::spawn_blocking;
 use rookery_base::clock::UnixMillis;
-use rookery_base::ids::BrokerId;
 use rookery_edge::admission::ceilings_of;
 use rookery_edge::auth::{IngestKey, Lifetime};
 use rookery_edge::local::MAX_DRAINED_BYTES;
@@ -27,7 +26,7 @@ use serde_json::{Value, json};
 use super::Status;
 use crate::api::rest::body::{self, BODY_DEADLINE};
 use crate::api::rest::codes::Failure;
-use crate::api::rest::{Endpoint, Routed};
+use crate::api::rest::{Endpoint, Lane, Routed};
 use crate::api::view::View as _;
 use crate::api::{ApiError, ApiErrorKind, broker_by_id, invalid_key, lacks_scope};
 use crate::resources::ingest::actions;
@@ -59,7 +58,7 @@ where
     F: Future<Output = Result<Response, Refusal>> + Send + 'static,
 {
     let respond = move |request: Routed, body| async move {
-        request.wait_for_turn(|| broker_of_key(&request)).await;
+        request.wait_for_turn(|| lane(&request)).await;
         let answer = match request.parts.method == method {
             true => answer(request, body).await,
             false => Err(Refusal(StatusCode::METHOD_NOT_ALLOWED, format!("the method must be {method}"))),
@@ -90,9 +89,9 @@ fn key(request: &Routed) -> Result<&str, Refusal> {
     shown.ok_or_else(|| Refusal(StatusCode::UNAUTHORIZED, "no key: send it as `X-API-Key: KEY`".to_owned()))
 }
 
-fn broker_of_key(request: &Routed) -> Option<BrokerId> {
-    let key = request.service.ingest_key(&request.service.view(), key(request).ok()?).ok()?;
-    Some(key.ingest.broker)
+fn lane(request: &Routed) -> Lane {
+    let key = key(request).ok().and_then(|shown| request.service.ingest_key(&request.service.view(), shown).ok());
+    key.map_or(Lane::Unauthenticated, |key| Lane::Requests(key.ingest.broker))
 }
 
 /// This node's log for what is sent with the request's key or access token, and that key.
