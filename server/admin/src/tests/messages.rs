@@ -2,7 +2,7 @@
 
 use axum::body::{Body, Bytes, to_bytes};
 use axum::http::{Method, Request, Response};
-use futures_util::{FutureExt as _, StreamExt as _};
+use futures_util::StreamExt as _;
 use rookery_broker::mqtt::codec::{PacketId, QoS, ReasonCode};
 use rookery_edge::client::message;
 use rookery_edge::local::testing::SECRET;
@@ -103,14 +103,22 @@ async fn what_comes_after_an_unknown_outcome_can_be_sent_again() {
 #[tokio::test]
 async fn a_payload_that_does_not_come_takes_no_memory() {
     let world = World::with_broker().await;
-    let mut waiting: Vec<_> = (0..100)
-        .map(|_| {
-            let never = Body::from_stream(futures_util::stream::pending::<Result<Bytes, std::io::Error>>());
-            let request = Request::post("/publish").header("authorization", format!("Bearer {SECRET}"));
-            Box::pin(respond(&world.service, request.body(never).unwrap()))
-        })
-        .collect();
-    assert!(waiting.iter_mut().all(|request| request.now_or_never().is_none()));
+    let (mut waiting, (reading, mut read)) = (JoinSet::new(), tokio::sync::mpsc::channel(100));
+    for _ in 0..100 {
+        let reading = reading.clone();
+        let never = futures_util::stream::once(async move {
+            reading.send(()).await.unwrap();
+            std::future::pending::<Result<Bytes, std::io::Error>>().await
+        });
+        let request = Request::post("/publish").header("authorization", format!("Bearer {SECRET}"));
+        waiting.spawn(respond(&world.service, request.body(Body::from_stream(never)).unwrap()));
+    }
+    for _ in 0..100 {
+        tokio::select! {
+            _ = read.recv() => {}
+            answered = waiting.join_next() => panic!("{answered:?}"),
+        }
+    }
     assert_eq!(world.publish("/publish/own/a", SECRET, "1").await.0, 200);
 }
 
