@@ -59,15 +59,16 @@ impl Nemesis<'_> {
         };
         let bottleneck = Cell::new(None);
         let search = async { bottleneck.set(self.find_bottleneck(self.plan.scale.throttle(load)).await) };
-        let run = with_clients(load.is_ramp().then_some(search).into_iter(), experiment.run());
+        // Each wrapper holds its future several times. Without the boxes, a debug build overflows its stack.
+        let run = Box::pin(with_clients(load.is_ramp().then_some(search).into_iter(), experiment.run()));
         let connect_over_http = Cell::new(Duration::ZERO);
-        let run = async {
+        let run = Box::pin(async {
             let Some(http) = neighbour.http.as_ref().filter(|_| load == Load::Http) else { return run.await };
             let (done, [open, new]) = http.probe_during(run).await?;
             record(Measurement::QuietRequest(open.as_micros() as Time));
             connect_over_http.set(new);
             done
-        };
+        });
         let ((done, connect), call) = probe_during(administer, neighbour.probe_during(run)).await;
         done?;
         if load.is_ramp() {
