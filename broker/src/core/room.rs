@@ -106,7 +106,7 @@ impl WaitList {
         self.0.entry(broker).or_default().push_back((key, bytes));
     }
 
-    /// For a connection that has had its turn in vain.
+    /// For a connection that was woken but found no room. It keeps its place.
     pub fn push_front(&mut self, broker: BrokerId, key: ConnKey, bytes: usize) {
         self.0.entry(broker).or_default().push_front((key, bytes));
     }

@@ -19,8 +19,8 @@ use super::error::{ApiError, ApiErrorKind};
 /// The port is crowded when no more than one in so many connections is free. Busy brokers cannot take these, and busy
 /// accounts only half of them.
 const RESERVED: usize = 8;
-/// One in so many connections is for brokers that hold few, and as many are for accounts that hold few. Both come out of
-/// the reserve. The rest of it is for the cluster's administrators.
+/// The port's limit divided by this is the number of spare connections for lightly loaded brokers. Lightly loaded accounts
+/// get the same number. Both come out of the reserve, and the rest of it is for the cluster's administrators.
 const SPARE: usize = 32;
 
 /// What full ports have done.

@@ -1,4 +1,4 @@
-//! Paces the requests of clients, so that no administrator and no other broker waits behind thousands of them (R21).
+//! Paces clients' HTTP requests, so that a flood from one broker does not hold up administrators or other brokers (R21).
 
 use parking_lot::Mutex;
 use rookery_base::clock::{Moment, SharedClock};
@@ -10,7 +10,7 @@ use tokio::task::yield_now;
 
 /// So many requests may begin before all other ready tasks have run.
 const PER_ROUND: usize = 32;
-/// Requests that were given up stay in the queue until it has this length, or twice that of its last pruning.
+/// Cancelled requests are removed when the queue has doubled since the last cleanup, and is at least this long.
 const LEAST_PRUNED: usize = 1024;
 
 /// Where a request waits. The lanes take turns.
@@ -52,8 +52,8 @@ struct Queue {
 }
 
 impl Queue {
-    /// Yielding for every request would slow down a lone client. So only the first request of a round yields, and any
-    /// request that arrives while another one is yielding.
+    /// Yielding for every request would slow down a lone client. So a request yields in only two cases: it is the
+    /// first of a round, or another request is yielding already.
     fn must_yield(&mut self) -> bool {
         let is_due = self.requests.is_multiple_of(PER_ROUND);
         self.requests = self.requests.wrapping_add(1);

@@ -19,9 +19,9 @@ const MAX_LINES_BYTES: usize = 4 << 20;
 const MAX_PACKETS_BYTES: usize = 16 << 20;
 /// Most messages in a body.
 const MAX_LINES: usize = 10_000;
-/// A batch waits for another turn whenever the lines that it has parsed, and their packets, add up to so many bytes.
+/// A batch waits for another turn after this many bytes of work. Both the lines and the packets made from them count.
 const TURN_BYTES: usize = 64 << 10;
-/// Each packet counts for at least so many of them.
+/// A small packet counts as this many bytes.
 const LEAST_MESSAGE_BYTES: usize = 1 << 10;
 /// Most refused messages that an answer lists.
 const MAX_LISTED: usize = 100;
