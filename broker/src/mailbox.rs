@@ -13,6 +13,7 @@ use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
 use rookery_base::clock::Moment;
 use rookery_base::ids::{BrokerId, IngestId, WorkerId};
+use rookery_base::quota::{Holder, Limits, Permit, Quota};
 use rookery_shard::ClaimKey;
 use rookery_shard::worker_api::{
     ClientKey, ClientScan, ClientsAsked, ClientsFound, ClusterEvent, InterestChange, Run, TapWanted, Tapped, WorkerPort,
@@ -126,15 +127,24 @@ pub enum Mail {
 }
 
 /// A worker's mailbox. Posting takes one short lock and never waits. The senders bound its size: publishes need credit,
-/// answers belong to connections that asked, and the listeners limit new connections.
-#[derive(Default)]
+/// programs wait for room, answers belong to connections that asked, and the listeners limit new connections.
 pub struct Mailbox {
     queue: Mutex<Queue>,
+    /// Counts each broker's [`Mail::Publish`] in the queue.
+    publishes: Quota,
     reader: AtomicWaker,
     /// The worker's state, while the worker sleeps.
     pub(crate) sleeper: Mutex<Option<Box<Turns>>>,
     /// The worker updates it at each tick.
     pub(crate) connect_queues: Mutex<ConnectQueues>,
+}
+
+impl Default for Mailbox {
+    fn default() -> Self {
+        let (queue, reader, sleeper, connect_queues) = Default::default();
+        let publishes = Quota::new(Limits { broker: Self::MOST_PUBLISHES as u64, ..Limits::NONE });
+        Self { queue, publishes, reader, sleeper, connect_queues }
+    }
 }
 
 /// A sender that finds the queue empty must wake the worker, or take the worker's turn. Later senders rely on that.
@@ -143,6 +153,8 @@ struct Queue {
     mail: Vec<Mail>,
     /// The slots of connections whose sockets or timers are ready.
     woken: Vec<u32>,
+    /// The room that the [`Mail::Publish`] in `mail` take.
+    rooms: Vec<Permit>,
 }
 
 impl Queue {
@@ -152,6 +164,30 @@ impl Queue {
 }
 
 impl Mailbox {
+    /// The most messages from one broker's programs that wait here. A worker handles all its mail before it reads a
+    /// socket, so more would delay the other brokers (R21).
+    pub const MOST_PUBLISHES: usize = 256;
+
+    /// Waits until the broker may post `count` messages with [`Mailbox::post_publishes`]. The caller needs a timeout,
+    /// because the worker may have stopped.
+    pub async fn room_for_publishes(&self, broker: BrokerId, count: usize) -> Permit {
+        self.publishes.take(Holder::NODE.broker(broker), count.min(Self::MOST_PUBLISHES) as u64).await
+    }
+
+    /// Posts a program's messages. They keep their `room` until the worker takes them.
+    pub fn post_publishes(&self, room: Permit, mail: Vec<Mail>) {
+        if mail.is_empty() {
+            return;
+        }
+        let add = |queue: &mut Queue| {
+            queue.mail.extend(mail);
+            queue.rooms.push(room);
+        };
+        if self.add(add) {
+            self.ring();
+        }
+    }
+
     /// Posts `mail`.
     pub fn post(&self, mail: Mail) {
         if self.post_quietly(mail) {
@@ -222,6 +258,10 @@ impl Mailbox {
         let mut queue = self.queue.lock();
         mem::swap(&mut queue.mail, mail);
         woken.extend(queue.woken.drain(..));
+        let rooms = mem::take(&mut queue.rooms);
+        // This wakes senders, which need the lock.
+        drop(queue);
+        drop(rooms);
     }
 
     /// Takes the mail only if all of it is batches and confirmations from other workers, and no socket is ready. Returns

@@ -147,9 +147,10 @@ impl Service {
         &self.0.tools
     }
 
-    /// If an HTTP request has waited long since the last call: the broker with the most waiting ones, and how many wait in all.
-    pub fn take_request_backlog(&self) -> Option<(BrokerId, usize)> {
-        self.0.turns.take_backlog()
+    /// If an HTTP request has waited for longer than `late_after` since the last call: the broker with the most waiting
+    /// ones, and how many wait in all.
+    pub fn take_request_backlog(&self, late_after: Duration) -> Option<(BrokerId, usize)> {
+        self.0.turns.take_backlog(late_after)
     }
 
     /// This node's copy of the metadata, which may lag behind.

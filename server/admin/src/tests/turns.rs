@@ -1,5 +1,6 @@
 //! A flood of HTTP requests does not delay the requests of another broker.
 
+use std::collections::BTreeSet;
 use std::pin::pin;
 
 use axum::body::Body;
@@ -59,4 +60,25 @@ async fn p16_a_broker_does_not_wait_until_the_batch_of_another_is_parsed() {
     assert!(batch.as_mut().now_or_never().is_none() && batch.as_mut().now_or_never().is_none());
     answered_first(&world, std::iter::empty()).await;
     assert_eq!(Vec::from_iter(world.gate.published.lock().iter().map(|it| it.topic.clone()).take(2)), ["own/quiet"]);
+}
+
+#[tokio::test]
+async fn p12_a_batch_waits_while_the_earlier_ones_of_its_broker_have_their_share_of_memory() {
+    let world = World::with_broker().await;
+    let (messages, broker) = (&world.service.tools().messages, world.gate.client().broker);
+    let mut earlier = Vec::from_iter(std::iter::from_fn(|| messages.batch_memory(broker, 1000).now_or_never()));
+    let batch = |secret, topic| post("/publish", secret, format!("{{\"topic\": \"{topic}\"}}\n").repeat(1000));
+    let mut late = JoinSet::new();
+    late.spawn(respond(&world.service, batch(SECRET, "own/late")));
+    let topics = || BTreeSet::from_iter(world.gate.published.lock().iter().map(|it| it.topic.clone()));
+    let play = async {
+        respond(&world.service, batch(NEIGHBOUR_SECRET, "own/quiet")).await;
+        assert_eq!(topics(), ["own/quiet".to_owned()].into());
+        earlier.clear();
+        late.join_all().await;
+    };
+    tokio::select! {
+        () = play => assert!(topics().contains("own/late")),
+        () = world.gate.serve() => unreachable!(),
+    }
 }

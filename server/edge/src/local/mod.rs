@@ -85,6 +85,7 @@ struct Inner {
     sessions: Sessions,
     connections: Quota,
     bodies: Quota,
+    batches: Quota,
     over: watch::Sender<bool>,
 }
 
@@ -99,6 +100,7 @@ impl Local {
             sessions: Sessions::default(),
             connections: Quota::new(CONNECTIONS),
             bodies: Quota::new(body::BODY_BYTES),
+            batches: Quota::new(publish::BATCH_BYTES),
             over: watch::Sender::new(false),
         }))
     }

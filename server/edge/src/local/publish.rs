@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use rookery_base::ids::BrokerId;
 use rookery_base::limits::PROGRAM_PUBLISH_TIMEOUT;
+use rookery_base::quota::{Limits, Permit};
 use rookery_broker::core::{Admitted, PAUSED, ProgramPublish};
 use rookery_broker::mqtt::codec::{
     EncodeError, MAX_PACKET, Packet, PacketId, Publish, QoS, ReasonCode, Sender, Version, decode_publish, encode, split,
@@ -18,10 +20,17 @@ use super::{Local, Refused};
 use crate::pauses::{MAX_WAIT, STILL_PAUSED};
 
 /// Messages of one request that may wait for their acknowledgements.
-const AT_ONCE: usize = 256;
+const AT_ONCE: usize = Mailbox::MOST_PUBLISHES;
+/// The memory of the batches in progress, besides their bodies and packets.
+pub(super) const BATCH_BYTES: Limits = Limits { node: 32 << 20, ..Limits::NONE };
+/// What a message of a batch counts for in it: its allocation, line number and outcome.
+const MESSAGE_BYTES: usize = 128;
+/// What it adds while it waits for its acknowledgement: the mail, the callback and the worker's entries.
+const IN_FLIGHT_BYTES: usize = 384;
 /// The least delay before a message to a paused broker is repeated. Its home may know of the pause before this node does.
 const PAUSE_RETRY: Duration = Duration::from_millis(50);
 
+const NO_ROOM: &str = "too many messages of this broker are waiting at this node: send the message again";
 const NO_LONGER_VALID: &str = "the credential was revoked or has expired since the request began";
 
 /// What became of a message.
@@ -69,6 +78,17 @@ impl Checked {
 }
 
 impl Local {
+    /// Waits behind the broker's earlier batches, until there is memory to parse and publish one with this many messages.
+    ///
+    /// # Errors
+    /// That has taken as long as a publish may.
+    pub async fn batch_memory(&self, broker: BrokerId, messages: usize) -> Result<Permit, Refused> {
+        let bytes = messages * MESSAGE_BYTES + messages.min(AT_ONCE) * IN_FLIGHT_BYTES;
+        let memory = self.0.batches.take(self.0.node.holder(broker), bytes as u64);
+        let full = |_| Refused::busy("too many batches are in progress at this node: send the request again");
+        timeout(PROGRAM_PUBLISH_TIMEOUT, memory).await.map_err(full)
+    }
+
     /// Publishes messages with the rights of `by`, in their order. Returns when all of them are acknowledged.
     ///
     /// If the client is too fast or revoked, or if it is unknown what became of a message because the broker's hook or a
@@ -87,8 +107,8 @@ impl Local {
     pub async fn publish_checked(&self, by: &Admitted, packets: &[Checked]) -> Vec<Published> {
         let mut outcomes = Vec::with_capacity(packets.len());
         for part in packets.chunks(AT_ONCE) {
-            let worker = match self.worker_for(by) {
-                Ok(worker) => worker,
+            let (worker, room) = match self.room_for(by, part.len()).await {
+                Ok(found) => found,
                 Err(why) => {
                     outcomes.push(Published::Refused(why));
                     break;
@@ -97,7 +117,7 @@ impl Local {
             let pace = |packet: &Checked| self.0.pace.take(by, self.0.clock.now(), packet.bytes()).err();
             let (allowed, too_fast) = part.iter().enumerate().find_map(|(at, it)| Some((at, pace(it)?))).unzip();
             let (first, part) = (outcomes.len(), &part[..allowed.unwrap_or(part.len())]);
-            post(&worker, by, part, &mut outcomes).await;
+            post(&worker, room, by, part, &mut outcomes).await;
             let is_served = !outcomes[first..].iter().any(Published::is_paused)
                 || Box::pin(self.repeat_after_pause(by, part, &mut outcomes[first..])).await;
             // Each further part could take as long.
@@ -109,12 +129,14 @@ impl Local {
         outcomes
     }
 
-    /// One worker takes all messages of a client, so their order holds.
-    fn worker_for(&self, by: &Admitted) -> Result<Arc<Mailbox>, Refused> {
+    /// Waits for room for `count` messages at the client's worker. That takes all its messages, so their order holds.
+    async fn room_for(&self, by: &Admitted, count: usize) -> Result<(Arc<Mailbox>, Permit), Refused> {
         let worker = self.worker(by.broker, &by.client)?;
-        // The body, the earlier parts or a pause may have taken long (P2).
+        let room = timeout(PROGRAM_PUBLISH_TIMEOUT, worker.room_for_publishes(by.broker, count)).await;
+        let room = room.map_err(|_| Refused::busy(NO_ROOM))?;
+        // The body, the earlier parts, a pause or this wait may have taken long (P2).
         if self.0.node.still_admits(by) {
-            Ok(worker)
+            Ok((worker, room))
         } else {
             Err(Refused::with(ReasonCode::BAD_CREDENTIALS, NO_LONGER_VALID))
         }
@@ -129,15 +151,15 @@ impl Local {
             let resumed = async {
                 sleep(PAUSE_RETRY).await;
                 self.0.node.after_pause(by.broker).await?;
-                self.worker_for(by)
+                self.room_for(by, rest.len()).await
             };
             match timeout(deadline.since(self.0.clock.now()), resumed)
                 .await
                 .unwrap_or_else(|_| Err(STILL_PAUSED.into()))
             {
-                Ok(worker) => {
+                Ok((worker, room)) => {
                     let mut new = Vec::new();
-                    post(&worker, by, &rest, &mut new).await;
+                    post(&worker, room, by, &rest, &mut new).await;
                     open.into_iter().zip(new).for_each(|(outcome, new)| *outcome = new);
                 }
                 Err(why) => {
@@ -151,14 +173,14 @@ impl Local {
 }
 
 /// Appends an outcome for each packet.
-async fn post(worker: &Mailbox, by: &Admitted, packets: &[Checked], outcomes: &mut Vec<Published>) {
+async fn post(worker: &Mailbox, room: Permit, by: &Admitted, packets: &[Checked], outcomes: &mut Vec<Published>) {
     let (mut mail, mut answers) = (Vec::with_capacity(packets.len()), Vec::with_capacity(packets.len()));
     for Checked(packet) in packets {
         let (tell, told) = oneshot::channel();
         mail.push(mail_for(by, packet.clone(), tell));
         answers.push(told);
     }
-    worker.post_all(mail);
+    worker.post_publishes(room, mail);
     let mut patience = PROGRAM_PUBLISH_TIMEOUT;
     for told in answers {
         outcomes.push(outcome(told, &mut patience).await);

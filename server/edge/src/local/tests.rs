@@ -95,6 +95,37 @@ async fn after_an_unknown_outcome_the_rest_is_not_published() {
 }
 
 #[tokio::test]
+async fn p16_a_worker_takes_few_messages_of_one_broker_at_a_time() {
+    let fake = Fake::new(Settings::default());
+    let (local, busy) = (fake.local(), fake.client());
+    let quiet = Admitted { broker: BrokerId(10), ..fake.client() };
+    let batches = [&busy; 10].map(|by| local.publish(by, vec![publish("own/busy", ""); Mailbox::MOST_PUBLISHES]));
+    let play = async {
+        let mut taken = Vec::new();
+        while taken.iter().sum::<usize>() <= 10 * Mailbox::MOST_PUBLISHES {
+            let mail = fake.publishes().await;
+            taken.push(mail.len());
+            mail.into_iter().for_each(|(_, answer)| answer(ReasonCode::SUCCESS));
+        }
+        taken
+    };
+    let one = local.publish(&quiet, vec![publish("own/quiet", "")]);
+    let (batches, _, taken) = tokio::join!(biased; futures_util::future::join_all(batches), one, play);
+    assert!(batches.into_iter().flatten().flatten().all(|it| it == Published::Taken(ReasonCode::SUCCESS)));
+    assert_eq!(taken[..2], [Mailbox::MOST_PUBLISHES + 1, Mailbox::MOST_PUBLISHES]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_message_that_finds_no_room_at_its_worker_is_refused() {
+    let fake = Fake::new(Settings::default());
+    let (local, by) = (fake.local(), fake.client());
+    local.publish(&by, vec![publish("own/a", ""); Mailbox::MOST_PUBLISHES]).await.unwrap();
+    let outcomes = local.publish(&by, vec![publish("own/late", "")]).await.unwrap();
+    assert_matches!(outcomes[..], [Published::Refused(Refused { reason: ReasonCode::SERVER_BUSY, .. })]);
+    assert_eq!(fake.publishes().await.len(), Mailbox::MOST_PUBLISHES);
+}
+
+#[tokio::test]
 async fn slow_uploads_leave_memory_for_other_clients_and_namespaces() {
     let local = Fake::new(Settings::default()).local();
     let upload = |broker, client: &str| {

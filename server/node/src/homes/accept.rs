@@ -6,10 +6,11 @@ use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::BoxStream;
-use rookery_base::limits::{MAX_GRPC_MESSAGE_BYTES, PROGRAM_PUBLISH_TIMEOUT};
+use rookery_base::limits::{MAX_GRPC_MESSAGE_BYTES, PROGRAM_PUBLISH_TIMEOUT, PUBLISH_TIMEOUT};
 use rookery_base::quota::{Limits, Quota};
 use rookery_broker::budgets::{Charge, Payer};
 use rookery_broker::core::{Passed, ProgramPublish};
+use rookery_broker::mqtt::codec::ReasonCode;
 use rookery_broker::pipe::Pipe;
 use rookery_broker::transport::Incoming;
 use rookery_broker::{Mail, Mailbox};
@@ -120,6 +121,17 @@ async fn connect(stream: &Stream, worker: Arc<Mailbox>, passed: Box<Passed>, cha
 }
 
 async fn publish(stream: &Stream, worker: &Mailbox, Opening { broker, client, jti, .. }: &Opening, packets: &[Bytes]) {
+    stream.accept().await;
+    // The refusal must reach the other node before that gives up.
+    let room = tokio::select! {
+        biased;
+        room = timeout(PUBLISH_TIMEOUT, worker.room_for_publishes(*broker, packets.len())) => room,
+        _ = stream.ended() => return,
+    };
+    let Ok(room) = room else {
+        stream.write(vec![ReasonCode::SERVER_BUSY.value(); packets.len()].into()).await;
+        return;
+    };
     let jti = Some(jti).filter(|jti| !jti.is_empty());
     let (mut mail, mut answers) = (Vec::new(), Vec::new());
     for packet in packets.iter().cloned() {
@@ -135,8 +147,7 @@ async fn publish(stream: &Stream, worker: &Mailbox, Opening { broker, client, jt
         mail.push(Mail::Publish { publish, answer: Box::new(move |reason| _ = tell.send(reason.value())) });
         answers.push(timeout(PROGRAM_PUBLISH_TIMEOUT, told));
     }
-    worker.post_all(mail);
-    stream.accept().await;
+    worker.post_publishes(room, mail);
     let codes = join_all(answers).await.into_iter().map(|answer| answer.ok().and_then(Result::ok).unwrap_or(UNKNOWN));
     stream.write(codes.collect()).await;
 }

@@ -33,6 +33,7 @@ const MEASURE_EVERY: Duration = Duration::from_secs(2);
 pub async fn watch(
     admin: Arc<Admin>,
     api: Service,
+    admission_delay: Duration,
     host: Arc<dyn Host>,
     shard_threads: (&str, u32),
     disk: PacedDisk,
@@ -51,7 +52,7 @@ pub async fn watch(
         let percent = |busy: Duration| (100.0 * busy.div_duration_f64(elapsed).min(1.0)) as u32;
         let worker_percent = percent(thread_times::busiest_named(&threads_before, &threads, WORKER_THREADS));
         let flooding = floods.measure(worker_percent, elapsed, || admin.cells.cluster().usage.traffic());
-        let requests = api.take_request_backlog().map(overload_of_requests);
+        let requests = api.take_request_backlog(admission_delay).map(overload_of_requests);
         let load = Load {
             cpu_percent: percent(thread_times::busiest(&threads_before, &threads, shard_threads)),
             disk_percent: percent(disk.busy_time().saturating_sub(disk_before)),

@@ -302,7 +302,8 @@ impl Node {
         tasks.spawn(usage::record(admin.clone()));
         tasks.spawn(sys_totals::collect(admin.clone()));
         let (shards, is_saturated) = ((SHARD_THREADS, shard_thread_count(config) as u32), stores.is_saturated.clone());
-        tasks.spawn(load::watch(admin.clone(), service, host.clone(), shards, stores.paced.clone(), is_saturated));
+        let (delay, disk) = (config.limits.admission_delay, stores.paced.clone());
+        tasks.spawn(load::watch(admin.clone(), service, delay, host.clone(), shards, disk, is_saturated));
         tasks.spawn(recovery::follow(files.node, metadata.clone(), groups.clone()));
         keep_certificate(&mut tasks, config, tls.clone(), &authority);
         tasks.spawn(latency_warning::watch(files.node, metadata.clone(), peers.distances()));

@@ -15,6 +15,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use hyper::service::Service as _;
 use hyper_util::service::TowerToHyperService;
+use rookery_base::ids::BrokerId;
 use rookery_base::panics::catch_in;
 use rookery_edge::listeners::upgrade::HTTP_PATHS;
 use rookery_metadata::AdminProtocol;
@@ -158,6 +159,11 @@ impl Routed {
     /// Waits behind the earlier requests in the same lane. Every endpoint for clients calls this before it does their work.
     pub async fn wait_for_turn(&self, lane: impl FnOnce() -> Lane) {
         self.service.0.turns.wait(lane).await;
+    }
+
+    /// Awaits `wait`. Meanwhile the status counts this request among the waiting ones of `broker`.
+    pub async fn count_wait<T>(&self, broker: BrokerId, wait: impl Future<Output = T>) -> T {
+        self.service.0.turns.count_wait(broker, wait).await
     }
 
     /// The parts of the path that have names, as the URL has them.

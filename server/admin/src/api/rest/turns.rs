@@ -1,15 +1,17 @@
 //! Paces clients' HTTP requests, so that a flood from one broker does not hold up administrators or other brokers (R21).
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use parking_lot::Mutex;
 use rookery_base::clock::{Moment, SharedClock};
 use rookery_base::ids::BrokerId;
-use rookery_base::limits::ADMISSION_DELAY;
 use rookery_base::quota::RoundRobin;
 use tokio::sync::oneshot;
 use tokio::task::yield_now;
 
-/// So many requests may begin before all other ready tasks have run.
-const PER_ROUND: usize = 32;
+/// This many requests may begin before all other ready tasks have run.
+const PER_ROUND: usize = 16;
 /// Cancelled requests are removed when the queue has doubled since the last cleanup, and is at least this long.
 const LEAST_PRUNED: usize = 1024;
 
@@ -47,8 +49,10 @@ struct Queue {
     /// With the lane and the arrival of each.
     waiting: RoundRobin<Lane, (Lane, Moment, oneshot::Sender<()>)>,
     pruned_len: usize,
-    /// Whether a broker's request has waited for longer than [`ADMISSION_DELAY`] since [`Turns::take_backlog`].
-    was_late: bool,
+    /// The number of each broker's requests in [`Turns::count_wait`].
+    waiting_elsewhere: BTreeMap<BrokerId, usize>,
+    /// The longest wait of a broker's request since [`Turns::take_backlog`].
+    longest_wait: Duration,
 }
 
 impl Queue {
@@ -78,12 +82,24 @@ impl Queue {
     /// Passes a place in the round on to the next lane.
     fn leave(&mut self, now: Moment) {
         while let Some((lane, arrived, grant)) = self.waiting.pop() {
-            self.was_late |= lane.broker().is_some() && now.since(arrived) > ADMISSION_DELAY;
+            if lane.broker().is_some() {
+                self.note_wait(now.since(arrived));
+            }
             if grant.send(()).is_ok() {
                 return;
             }
         }
         self.yielding -= 1;
+    }
+
+    fn note_wait(&mut self, waited: Duration) {
+        self.longest_wait = self.longest_wait.max(waited);
+    }
+
+    /// The length of each queue, with its broker.
+    fn lengths(&self) -> impl Iterator<Item = (Option<BrokerId>, usize)> {
+        let elsewhere = self.waiting_elsewhere.iter().map(|(broker, len)| (Some(*broker), *len));
+        self.waiting.lengths().map(|(lane, len)| (lane.broker(), len)).chain(elsewhere)
     }
 }
 
@@ -103,6 +119,24 @@ impl Drop for Place<'_> {
         if is_in_round {
             let now = self.turns.clock.now();
             self.turns.queue.lock().leave(now);
+        }
+    }
+}
+
+/// Counts a request in [`Queue::waiting_elsewhere`] until this is dropped.
+struct Elsewhere<'a> {
+    turns: &'a Turns,
+    broker: BrokerId,
+    arrived: Moment,
+}
+
+impl Drop for Elsewhere<'_> {
+    fn drop(&mut self) {
+        let waited = self.turns.clock.now().since(self.arrived);
+        let mut queue = self.turns.queue.lock();
+        queue.note_wait(waited);
+        if let Some(count) = queue.waiting_elsewhere.remove(&self.broker).filter(|count| *count > 1) {
+            queue.waiting_elsewhere.insert(self.broker, count - 1);
         }
     }
 }
@@ -128,13 +162,20 @@ impl Turns {
         yield_now().await;
     }
 
-    /// If a broker's request was late since the last call: the broker with the longest lane, and the number of all
-    /// waiting requests.
-    pub fn take_backlog(&self) -> Option<(BrokerId, usize)> {
+    /// Counts a request in its broker's backlog while it waits in another queue.
+    pub async fn count_wait<T>(&self, broker: BrokerId, wait: impl Future<Output = T>) -> T {
+        *self.queue.lock().waiting_elsewhere.entry(broker).or_default() += 1;
+        let _counted = Elsewhere { turns: self, broker, arrived: self.clock.now() };
+        wait.await
+    }
+
+    /// If a broker's request has waited for longer than `late_after` since the last call: the broker with the longest
+    /// queue, and the number of all waiting requests.
+    pub fn take_backlog(&self, late_after: Duration) -> Option<(BrokerId, usize)> {
         let mut queue = self.queue.lock();
-        let was_late = std::mem::take(&mut queue.was_late);
-        let (_, broker) = queue.waiting.lengths().filter_map(|(lane, len)| Some((len, lane.broker()?))).max()?;
-        was_late.then_some((broker, queue.waiting.len()))
+        let was_late = std::mem::take(&mut queue.longest_wait) > late_after;
+        let (_, broker) = queue.lengths().filter_map(|(broker, len)| Some((len, broker?))).max()?;
+        was_late.then(|| (broker, queue.lengths().map(|(_, len)| len).sum()))
     }
 }
 
@@ -143,10 +184,10 @@ mod tests {
     use std::pin::Pin;
     use std::sync::Arc;
     use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
-    use std::time::Duration;
 
     use futures_util::FutureExt as _;
     use rookery_base::clock::{Clock, SystemClock, UnixMillis};
+    use rookery_base::limits::ADMISSION_DELAY;
     use tokio::task::JoinSet;
 
     use super::*;
@@ -186,12 +227,26 @@ mod tests {
 
     #[tokio::test]
     async fn the_broker_with_the_longest_queue_is_named_only_while_requests_are_late() {
-        for (step, backlog) in [(Duration::ZERO, None), (2 * ADMISSION_DELAY, Some((BrokerId(1), 316)))] {
+        for (step, backlog) in [(Duration::ZERO, None), (2 * ADMISSION_DELAY, Some((BrokerId(1), 348 - PER_ROUND)))] {
             let turns = Turns::new(Arc::new(Stepping(step, AtomicU32::new(0))));
             let mut requests = waiting(&turns, FLOODS);
             requests.drain(..2);
-            assert_eq!([turns.take_backlog(), turns.take_backlog()], [backlog, None]);
+            assert_eq!([(); 2].map(|()| turns.take_backlog(ADMISSION_DELAY)), [backlog, None]);
         }
+    }
+
+    #[test]
+    fn requests_that_wait_elsewhere_are_a_backlog_beyond_the_given_delay() {
+        let turns = Turns::new(Arc::new(Stepping(ADMISSION_DELAY, AtomicU32::new(0))));
+        let waits = [1, 2, 2, 2, 2].map(|it| Box::pin(turns.count_wait(BrokerId(it), std::future::pending::<()>())));
+        let mut waits = Vec::from(waits);
+        assert!(waits.iter_mut().all(|wait| wait.now_or_never().is_none()));
+        for (late_after, backlog) in [(Duration::from_secs(60), None), (ADMISSION_DELAY, Some((BrokerId(2), 3)))] {
+            waits.pop();
+            assert_eq!(turns.take_backlog(late_after), backlog);
+        }
+        drop(waits);
+        assert!(turns.queue.lock().waiting_elsewhere.is_empty());
     }
 
     #[tokio::test]

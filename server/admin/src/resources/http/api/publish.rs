@@ -41,6 +41,9 @@ pub async fn publish(admitted: AdmittedRequest<'_>, body: Body) -> Result<Respon
         };
     }
     let body = read_body(body, MAX_LINES_BYTES, BODY_DEADLINE, Some(&mut memory)).await?;
+    let (broker, line_ends) = (admitted.by.broker, body.iter().filter(|byte| **byte == b'\n').count());
+    let for_messages = admitted.messages.batch_memory(broker, MAX_LINES.min(line_ends + 1));
+    let _for_messages = admitted.request.count_wait(broker, for_messages).await?;
     let (lines, packets) = lines(&admitted, &body, &mut memory).await?;
     drop(body);
     let outcomes = admitted.messages.publish_checked(&admitted.by, &packets).await;
