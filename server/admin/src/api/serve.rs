@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use futures_util::StreamExt as _;
 use futures_util::stream::{FuturesUnordered, unfold};
+use futures_util::{Stream, StreamExt as _};
 use rookery_base::clock::SharedClock;
 use rookery_broker::Source;
 use rookery_broker::budgets::{Budgets, HTTP_BYTES, SOCKET_BYTES, TLS_BYTES};
@@ -24,7 +24,7 @@ use rustix::net::sockopt;
 use rustls::server::ResolvesServerCert;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
-use tokio::task::JoinSet;
+use tokio::task::{JoinSet, yield_now};
 
 use self::connection::Site;
 use self::memory::{Metered, Usage};
@@ -34,8 +34,10 @@ use super::{Service, grpc, rest};
 
 /// Pause after an accept error of this node, such as no free file descriptor, and while the port is full.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// Connections that may wait in the kernel. One more has to try again after a second.
-const BACKLOG: i32 = 1024;
+/// After accepting this many connections, a port lets the requests on its open connections run.
+const ACCEPTS_PER_ROUND: usize = 16;
+/// Connections that may wait in the kernel: as many as a port holds. One more has to try again after a second.
+const BACKLOG: i32 = BOUNDS.connections as i32;
 /// The kernel closes a connection of the REST API if the other side does not take what was sent for this long,
 /// milliseconds. Without it, a stream to a device that has vanished would take up its place for a quarter of an hour.
 const UNTAKEN_MS: u32 = 60_000;
@@ -176,6 +178,17 @@ async fn close_all(stop: &watch::Sender<bool>, mut tasks: JoinSet<()>, grace: Du
     tasks.shutdown().await;
 }
 
+/// Spreads a burst of new connections over rounds of the runtime (R21). A request takes several rounds, and each new
+/// connection costs more than a request.
+fn in_rounds<T>(connections: impl Stream<Item = T>) -> impl Stream<Item = T> {
+    connections.enumerate().then(|(number, connection)| async move {
+        if number % ACCEPTS_PER_ROUND == ACCEPTS_PER_ROUND - 1 {
+            yield_now().await;
+        }
+        connection
+    })
+}
+
 struct Accepted {
     stream: BoxStream,
     usage: Arc<Usage>,
@@ -194,7 +207,7 @@ impl Acceptor {
     /// Accepts connections, and gives each to `start` after its handshake. This one task performs all handshakes, a few
     /// steps in each turn (R18). One that waits for its client delays nobody.
     async fn accept_all(&self, steps: &Budget, mut start: impl FnMut(Accepted)) {
-        let mut accepted = pin!(unfold((), async |()| Some((self.accept().await, ()))));
+        let mut accepted = pin!(in_rounds(unfold((), async |()| Some((self.accept().await, ())))));
         let mut handshakes = FuturesUnordered::new();
         loop {
             tokio::select! {
@@ -256,4 +269,37 @@ async fn secure(
         Err(_) => tracing::debug!("a TLS handshake on the API port took too long"),
     }
     None
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use futures_util::FutureExt as _;
+    use rookery_base::clock::SystemClock;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn p16_other_tasks_run_between_a_few_connections_of_a_burst() {
+        const BURST: usize = 100;
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let at = listener.local_addr().unwrap();
+        let _clients = Vec::from_iter((0..BURST).map(|_| std::net::TcpStream::connect(at).unwrap()));
+        let acceptor = Acceptor {
+            protocol: Protocol::Rest,
+            handshake: BOUNDS.handshake,
+            port: Port { listener, tls: None, clock: Arc::new(SystemClock), crowding: Arc::default() },
+            connections: Connections::new(BOUNDS.connections, BOUNDS.protected, Arc::default()),
+            budgets: Budgets::new(MONITORING_BYTES, 0),
+        };
+        let (steps, accepted) = (Budget::default(), Cell::new(0));
+        let mut accepting = pin!(acceptor.accept_all(&steps, |_| accepted.update(|count| count + 1)));
+        while accepted.get() < BURST {
+            let before = accepted.get();
+            assert!(accepting.as_mut().now_or_never().is_none());
+            assert!(accepted.get() - before <= ACCEPTS_PER_ROUND, "{}", accepted.get() - before);
+            yield_now().await;
+        }
+    }
 }

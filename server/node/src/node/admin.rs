@@ -50,8 +50,9 @@ use crate::lifecycle::{NodeError, note_address};
 use crate::peers::latency_warning;
 use crate::peers::links::Links;
 
-/// Threads that serve the port of the REST API, with the streams of messages over HTTP.
-const REST_THREADS: usize = 2;
+/// The most threads that serve the port of the REST API, with the streams of messages over HTTP. A node with a single core
+/// has one, because a flood on two would use up its CPU quota twice as fast.
+const MOST_REST_THREADS: usize = 2;
 /// How long the ports may take to close.
 const CLOSE: Duration = Duration::from_secs(2);
 
@@ -310,8 +311,8 @@ impl ApiPorts {
             uses_tls(config.api.grpc).then(|| Protocol::Grpc.tls(certificates.clone(), clock.clone())).transpose()?;
         let mut administration = vec![(Protocol::Grpc, grpc, grpc_tls, Handle::current())];
         // Clients publish and subscribe there, and Raft and leases must not wait for them (R18).
-        let rest_threads =
-            (rest.is_some() || config.listeners.serves_http).then(|| Threads::start("rest", REST_THREADS));
+        let count = std::thread::available_parallelism().map_or(1, usize::from).min(MOST_REST_THREADS);
+        let rest_threads = (rest.is_some() || config.listeners.serves_http).then(|| Threads::start("rest", count));
         let rest_threads = rest_threads.transpose().map_err(NodeError::Threads)?;
         if let Some((rest, at)) = rest
             && let Some(threads) = &rest_threads

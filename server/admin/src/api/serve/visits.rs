@@ -1,15 +1,20 @@
 //! Serves ingests and messages over HTTP on connections that WebSocket listeners have accepted.
 
 use std::net::{IpAddr, SocketAddr};
+use std::pin::pin;
 use std::sync::Arc;
 
+use futures_util::StreamExt as _;
+use futures_util::stream::poll_fn;
 use rookery_base::clock::SharedClock;
 use rookery_broker::Source;
 use rookery_edge::listeners::{Reroutable, Visit, Visits};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
-use super::{ACCEPT_PAUSE, BACKLOG, BOUNDS, Connections, Crowding, Protocol, Service, Site, Usage, close_all, rest};
+use super::{
+    ACCEPT_PAUSE, BACKLOG, BOUNDS, Connections, Crowding, Protocol, Service, Site, Usage, close_all, in_rounds, rest,
+};
 
 /// Returns where listeners hand connections over, and the future that serves them until `shutdown` resolves. Together,
 /// these connections have the bounds of one port of the API.
@@ -32,7 +37,8 @@ pub fn serve_visits(
         let stop = watch::Sender::new(false);
         let mut tasks = JoinSet::new();
         let accept_all = async {
-            while let Some((mut visit, from)) = waiting.recv().await {
+            let mut visits = pin!(in_rounds(poll_fn(|cx| waiting.poll_recv(cx))));
+            while let Some((mut visit, from)) = visits.next().await {
                 if visit.attach().is_err() {
                     continue;
                 }
