@@ -63,7 +63,7 @@ impl Nemesis<'_> {
         let run = Box::pin(with_clients(load.is_ramp().then_some(search).into_iter(), experiment.run()));
         let connect_over_http = Cell::new(Duration::ZERO);
         let run = Box::pin(async {
-            let Some(http) = neighbour.http.as_ref().filter(|_| load == Load::Http) else { return run.await };
+            let Some(http) = neighbour.http.as_ref().filter(|_| load.uses_http()) else { return run.await };
             let (done, [open, new]) = http.probe_during(run).await?;
             record(Measurement::QuietRequest(open.as_micros() as Time));
             connect_over_http.set(new);

@@ -99,6 +99,13 @@ impl Connection {
         }
     }
 
+    /// Reads until the connection ends. It decodes nothing, which keeps the suite's own CPU time low.
+    pub async fn discard_input(&mut self) {
+        while poll_fn(|cx| self.poll_exchange(cx)).await.is_ok() {
+            self.input.clear();
+        }
+    }
+
     /// Waits for the next CONNACK, SUBACK or PUBACK, and acknowledges messages meanwhile. A refusal is an error.
     pub async fn confirmed(&mut self) -> io::Result<()> {
         loop {

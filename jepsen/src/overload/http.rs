@@ -7,13 +7,26 @@ use bytes::Bytes;
 use reqwest::{Client, ClientBuilder, Url};
 use rustls::RootCertStore;
 
+use super::connection::{Connection, Profile};
 use super::demand::Demand;
-use super::{Experiment, PATIENT, back_off, noise, probe_during, with_clients};
+use super::{Experiment, PATIENT, back_off, noise, prepare, probe_during, with_clients};
 use crate::hosts::tls_config;
+use crate::mqtt::wire::Packet;
 
 const PAYLOAD_BYTES: usize = 1000;
 /// The requests in flight while the capacity is measured.
 const MODERATE: usize = 60;
+/// The messages in a batch.
+const BATCH: usize = 100;
+/// The batches in flight while the capacity is measured.
+const MODERATE_BATCHES: usize = 6;
+/// The subscribers of each message in a batch.
+const SUBSCRIBERS: usize = 150;
+
+enum Body {
+    Message(Bytes),
+    Batch(Bytes),
+}
 
 /// How the clients of one broker reach the REST ports.
 pub struct Http {
@@ -28,10 +41,12 @@ impl Http {
     }
 
     /// Publishes through the node at this place in the list, which repeats. Returns whether that has succeeded.
-    async fn publish(&self, connections: &Client, place: usize, payload: Bytes) -> bool {
-        let Ok(url) = self.ports[place % self.ports.len()].join(&format!("/publish/flood/{place}?qos=1")) else {
-            return false;
+    async fn publish(&self, connections: &Client, place: usize, body: &Body) -> bool {
+        let (path, payload) = match body {
+            Body::Message(payload) => (format!("/publish/flood/{place}?qos=1"), payload.clone()),
+            Body::Batch(lines) => ("/publish?qos=1".to_owned(), lines.clone()),
         };
+        let Ok(url) = self.ports[place % self.ports.len()].join(&path) else { return false };
         let request = connections.post(url).basic_auth(format!("poster-{place}"), Some(&self.password));
         let Ok(answer) = request.body(payload).send().await else { return false };
         // The connection is used again only if the body was read.
@@ -42,9 +57,9 @@ impl Http {
     /// open, and over new ones. They include retries, each at the next node.
     pub async fn probe_during<T>(&self, work: impl Future<Output = T>) -> Result<(T, [Duration; 2])> {
         let (lasting, new) = (builder()?.build()?, builder()?.pool_max_idle_per_host(0).build()?);
-        let work = probe_during(async |_, place| self.publish(&lasting, place, Bytes::new()).await, work);
-        let ((done, open), new) =
-            probe_during(async |_, place| self.publish(&new, place, Bytes::new()).await, work).await;
+        let empty = Body::Message(Bytes::new());
+        let work = probe_during(async |_, place| self.publish(&lasting, place, &empty).await, work);
+        let ((done, open), new) = probe_during(async |_, place| self.publish(&new, place, &empty).await, work).await;
         Ok((done, [open, new]))
     }
 }
@@ -56,11 +71,28 @@ fn builder() -> Result<ClientBuilder> {
 impl Experiment<'_> {
     /// Nobody subscribes to the messages, so the REST port is the bottleneck.
     pub(super) async fn http(&self) -> Result<()> {
-        let http = self.target.http.as_ref().context("the load `http` needs the REST port of Rookery")?;
-        let (connections, payload, demand) = (builder()?.build()?, Bytes::from(noise(PAYLOAD_BYTES)), Demand::none());
+        self.post(Body::Message(noise(PAYLOAD_BYTES).into()), MODERATE).await
+    }
+
+    /// Each message has many subscribers, so the workers are the bottleneck.
+    pub(super) async fn batches(&self) -> Result<()> {
+        let subscribe = async |place| {
+            let mut connection = self.target.connect(place, &format!("subscriber-{place}"), Profile::Clean).await?;
+            connection.send(Packet::Subscribe(1, "flood".to_owned(), 0));
+            connection.confirmed().await.map(|()| connection)
+        };
+        let mut subscribers = prepare("subscribers connect", SUBSCRIBERS, subscribe).await?;
+        let readers = subscribers.iter_mut().map(Connection::discard_input);
+        let lines = "{\"topic\": \"flood\"}\n".repeat(BATCH);
+        with_clients(readers, Box::pin(self.post(Body::Batch(lines.into()), MODERATE_BATCHES))).await
+    }
+
+    async fn post(&self, body: Body, moderate: usize) -> Result<()> {
+        let http = self.target.http.as_ref().context("this load needs the REST port of Rookery")?;
+        let (connections, demand) = (builder()?.build()?, Demand::none());
         let client = async |place| loop {
             let operation = demand.next().await;
-            if http.publish(&connections, place, payload.clone()).await {
+            if http.publish(&connections, place, &body).await {
                 operation.succeed();
             } else {
                 drop(operation);
@@ -68,7 +100,7 @@ impl Experiment<'_> {
             }
         };
         let usual = self.throttle().await?;
-        with_clients((0..self.scale.devices().div_ceil(2)).map(&client), self.ramp(&demand, MODERATE)).await;
+        with_clients((0..self.scale.devices().div_ceil(2)).map(&client), self.ramp(&demand, moderate)).await;
         self.recover(usual).await
     }
 }

@@ -74,6 +74,8 @@ pub enum Load {
     Bulk,
     /// messages of 1 kB over HTTP, from thousands of connections
     Http,
+    /// batches of small messages over HTTP, each for many subscribers
+    Batches,
     /// slow subscribers of a retained message of 1 MB
     Readers,
     /// clients come and go for the time of --hold, and the nodes must not grow
@@ -91,7 +93,12 @@ impl Load {
 
     /// Whether it rises until it exceeds the capacity, however large that is.
     pub fn is_ramp(self) -> bool {
-        matches!(self, Self::Connects | Self::Subscribes | Self::Queued | Self::Retained | Self::Bulk | Self::Http)
+        matches!(self, Self::Connects | Self::Subscribes | Self::Queued | Self::Retained | Self::Bulk)
+            || self.uses_http()
+    }
+
+    pub fn uses_http(self) -> bool {
+        matches!(self, Self::Http | Self::Batches)
     }
 }
 
@@ -120,6 +127,7 @@ impl Experiment<'_> {
                 Load::Retained => self.flood(Request::Retained, 1000).await,
                 Load::Bulk => self.flood(Request::Queued, 16_000).await,
                 Load::Http => self.http().await,
+                Load::Batches => self.batches().await,
                 Load::Readers => self.readers().await,
                 Load::Churn => self.churn().await,
                 Load::Cpu | Load::Disk => {

@@ -34,7 +34,10 @@ pub struct SweepOptions {
 #[derive(Args)]
 pub struct OverloadOptions {
     /// The loads, with commas. Each takes a minute or two
-    #[arg(value_delimiter = ',', default_value = "connects,storm,subscribes,queued,retained,bulk,http,readers")]
+    #[arg(
+        value_delimiter = ',',
+        default_value = "connects,storm,subscribes,queued,retained,bulk,http,batches,readers"
+    )]
     loads: Vec<Load>,
     /// The number of nodes
     #[arg(long, default_value_t = 3, value_parser = value_parser!(u32).range(1..=i64::from(MAX_NODES)))]
