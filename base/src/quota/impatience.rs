@@ -1,4 +1,4 @@
-//! PURE. Which end of a queue of connecting clients is served.
+//! PURE. Which end of a queue of clients with timeouts is served.
 //!
 //! Once a client has given up, the oldest ones are about to. Serving them would be in vain, so the newest go first.
 

@@ -32,7 +32,7 @@ struct Inner {
     /// The callers bound the number of those who wait.
     waiting: BTreeMap<Holder, Queue>,
     last_ticket: u64,
-    is_for_connects: bool,
+    notes_impatience: bool,
 }
 
 #[derive(Debug, Default)]
@@ -62,13 +62,13 @@ impl Quota {
         Self::with(limits, false)
     }
 
-    /// As [`Quota::new`], for connecting clients. One that stops waiting changes the order, see [`Impatience`].
-    pub fn for_connects(limits: Limits) -> Self {
+    /// As [`Quota::new`], for clients that have a timeout. One that stops waiting changes the order, see [`Impatience`].
+    pub fn with_impatience(limits: Limits) -> Self {
         Self::with(limits, true)
     }
 
-    fn with(limits: Limits, is_for_connects: bool) -> Self {
-        let inner = Inner { ledger: Ledger::new(limits), waiting: BTreeMap::new(), last_ticket: 0, is_for_connects };
+    fn with(limits: Limits, notes_impatience: bool) -> Self {
+        let inner = Inner { ledger: Ledger::new(limits), waiting: BTreeMap::new(), last_ticket: 0, notes_impatience };
         Self(Arc::new(Mutex::new(inner)))
     }
 
@@ -183,7 +183,7 @@ impl Drop for Queued<'_> {
         if inner.dequeue(&self.permit.holder, self.ticket).is_none() {
             inner.ledger.subtract(&self.permit.holder, self.amount);
         }
-        if inner.is_for_connects
+        if inner.notes_impatience
             && let Some(queue) = inner.waiting.get_mut(&self.permit.holder)
         {
             queue.order.note_given_up();

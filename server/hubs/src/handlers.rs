@@ -88,7 +88,7 @@ impl Default for Handlers {
             hubs: Mutex::default(),
             slots: Quota::new(SLOTS),
             requests: Quota::new(REQUESTS),
-            connects: Quota::for_connects(REQUESTS),
+            connects: Quota::with_impatience(REQUESTS),
         }
     }
 }

@@ -100,7 +100,7 @@ impl Local {
             sessions: Sessions::default(),
             connections: Quota::new(CONNECTIONS),
             bodies: Quota::new(body::BODY_BYTES),
-            batches: Quota::new(publish::BATCH_BYTES),
+            batches: Quota::with_impatience(publish::BATCH_BYTES),
             over: watch::Sender::new(false),
         }))
     }

@@ -78,7 +78,8 @@ impl Checked {
 }
 
 impl Local {
-    /// Waits behind the broker's earlier batches, until there is memory to parse and publish one with this many messages.
+    /// Waits until there is memory to parse and publish a batch with this many messages. A broker's oldest batch goes first,
+    /// unless one has given up recently.
     ///
     /// # Errors
     /// That has taken as long as a publish may.

@@ -126,6 +126,26 @@ async fn a_message_that_finds_no_room_at_its_worker_is_refused() {
 }
 
 #[tokio::test]
+async fn the_newest_batch_goes_first_once_one_has_given_up() {
+    for gives_up in [false, true] {
+        let local = Fake::new(Settings::default()).local();
+        let batch = || Box::pin(local.batch_memory(BrokerId(9), 1000));
+        let (mut admitted, mut waiting) = (Vec::new(), Vec::new());
+        while waiting.len() < 3 {
+            let mut batch = batch();
+            match batch.as_mut().now_or_never() {
+                Some(memory) => admitted.push(memory),
+                None => waiting.push(batch),
+            }
+        }
+        let _patient = Some(waiting.remove(1)).filter(|_| !gives_up);
+        admitted.pop();
+        let served = Vec::from_iter(waiting.iter_mut().map(|batch| batch.now_or_never()));
+        assert_eq!([served[0].is_some(), served[1].is_some()], [!gives_up, gives_up]);
+    }
+}
+
+#[tokio::test]
 async fn slow_uploads_leave_memory_for_other_clients_and_namespaces() {
     let local = Fake::new(Settings::default()).local();
     let upload = |broker, client: &str| {

@@ -35,7 +35,7 @@ pub struct Waiting {
 impl LoginQuotas {
     /// The waiting credentials take at most `queue_kib`.
     pub fn new(queue_kib: u64) -> Self {
-        Self { waiting: Quota::new(WAITING.at_most(queue_kib)), requests: Quota::for_connects(REQUESTS) }
+        Self { waiting: Quota::new(WAITING.at_most(queue_kib)), requests: Quota::with_impatience(REQUESTS) }
     }
 
     /// Lets a client of `broker` wait; `None` if too many do.
