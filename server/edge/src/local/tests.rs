@@ -138,7 +138,10 @@ async fn the_newest_batch_goes_first_once_one_has_given_up() {
                 None => waiting.push(batch),
             }
         }
-        let _patient = Some(waiting.remove(1)).filter(|_| !gives_up);
+        let second = waiting.remove(1);
+        if gives_up {
+            drop(second);
+        }
         admitted.pop();
         let served = Vec::from_iter(waiting.iter_mut().map(|batch| batch.now_or_never()));
         assert_eq!([served[0].is_some(), served[1].is_some()], [!gives_up, gives_up]);
