@@ -153,7 +153,7 @@ struct Queue {
     mail: Vec<Mail>,
     /// The slots of connections whose sockets or timers are ready.
     woken: Vec<u32>,
-    /// The room that the [`Mail::Publish`] in `mail` take.
+    /// The permits for the [`Mail::Publish`] in `mail`.
     rooms: Vec<Permit>,
 }
 
@@ -164,8 +164,8 @@ impl Queue {
 }
 
 impl Mailbox {
-    /// The most messages from one broker's programs that wait here. A worker handles all its mail before it reads a
-    /// socket, so more would delay the other brokers (R21).
+    /// How many [`Mail::Publish`] each broker may have in the mailbox. A worker reads no sockets until it has handled
+    /// all its mail, so a long queue would delay other brokers' clients (R21).
     pub const MOST_PUBLISHES: usize = 256;
 
     /// Waits until the broker may post `count` messages with [`Mailbox::post_publishes`]. The caller needs a timeout,
@@ -259,7 +259,7 @@ impl Mailbox {
         mem::swap(&mut queue.mail, mail);
         woken.extend(queue.woken.drain(..));
         let rooms = mem::take(&mut queue.rooms);
-        // This wakes senders, which need the lock.
+        // Unlock first, because releasing the permits wakes senders that need the lock.
         drop(queue);
         drop(rooms);
     }

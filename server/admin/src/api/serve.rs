@@ -178,8 +178,8 @@ async fn close_all(stop: &watch::Sender<bool>, mut tasks: JoinSet<()>, grace: Du
     tasks.shutdown().await;
 }
 
-/// Spreads a burst of new connections over rounds of the runtime (R21). A request takes several rounds, and each new
-/// connection costs more than a request.
+/// Yields to other tasks after every few connections, so that a burst of them does not hold up requests on open
+/// connections (R21).
 fn in_rounds<T>(connections: impl Stream<Item = T>) -> impl Stream<Item = T> {
     connections.enumerate().then(|(number, connection)| async move {
         if number % ACCEPTS_PER_ROUND == ACCEPTS_PER_ROUND - 1 {

@@ -23,9 +23,9 @@ use crate::pauses::{MAX_WAIT, STILL_PAUSED};
 const AT_ONCE: usize = Mailbox::MOST_PUBLISHES;
 /// The memory of the batches in progress, besides their bodies and packets.
 pub(super) const BATCH_BYTES: Limits = Limits { node: 32 << 20, ..Limits::NONE };
-/// What a message of a batch counts for in it: its allocation, line number and outcome.
+/// Estimated bytes for each message of a batch: its allocation, line number and outcome.
 const MESSAGE_BYTES: usize = 128;
-/// What it adds while it waits for its acknowledgement: the mail, the callback and the worker's entries.
+/// Estimated extra bytes for an unacknowledged message: its mail, its callback and its entries in the worker.
 const IN_FLIGHT_BYTES: usize = 384;
 /// The least delay before a message to a paused broker is repeated. Its home may know of the pause before this node does.
 const PAUSE_RETRY: Duration = Duration::from_millis(50);
@@ -82,7 +82,7 @@ impl Local {
     /// unless one has given up recently.
     ///
     /// # Errors
-    /// That has taken as long as a publish may.
+    /// No memory became free within [`PROGRAM_PUBLISH_TIMEOUT`].
     pub async fn batch_memory(&self, broker: BrokerId, messages: usize) -> Result<Permit, Refused> {
         let bytes = messages * MESSAGE_BYTES + messages.min(AT_ONCE) * IN_FLIGHT_BYTES;
         let memory = self.0.batches.take(self.0.node.holder(broker), bytes as u64);
@@ -130,7 +130,8 @@ impl Local {
         outcomes
     }
 
-    /// Waits for room for `count` messages at the client's worker. That takes all its messages, so their order holds.
+    /// Waits until the mailbox of the client's worker has room for `count` messages. A client always uses the same
+    /// worker, which keeps its messages in order.
     async fn room_for(&self, by: &Admitted, count: usize) -> Result<(Arc<Mailbox>, Permit), Refused> {
         let worker = self.worker(by.broker, &by.client)?;
         let room = timeout(PROGRAM_PUBLISH_TIMEOUT, worker.room_for_publishes(by.broker, count)).await;

@@ -122,7 +122,7 @@ async fn connect(stream: &Stream, worker: Arc<Mailbox>, passed: Box<Passed>, cha
 
 async fn publish(stream: &Stream, worker: &Mailbox, Opening { broker, client, jti, .. }: &Opening, packets: &[Bytes]) {
     stream.accept().await;
-    // The refusal must reach the other node before that gives up.
+    // This timeout is shorter than the sending node's, so that its client gets the refusal.
     let room = tokio::select! {
         biased;
         room = timeout(PUBLISH_TIMEOUT, worker.room_for_publishes(*broker, packets.len())) => room,

@@ -227,7 +227,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_broker_with_the_longest_queue_is_named_only_while_requests_are_late() {
-        for (step, backlog) in [(Duration::ZERO, None), (2 * ADMISSION_DELAY, Some((BrokerId(1), 348 - PER_ROUND)))] {
+        for (step, backlog) in [(Duration::ZERO, None), (2 * ADMISSION_DELAY, Some((BrokerId(1), 332)))] {
             let turns = Turns::new(Arc::new(Stepping(step, AtomicU32::new(0))));
             let mut requests = waiting(&turns, FLOODS);
             requests.drain(..2);
