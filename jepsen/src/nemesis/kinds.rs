@@ -97,7 +97,7 @@ const fn overload(name: &'static str, load: Load) -> Fault {
     Fault { name, action: Action::Overload(load) }
 }
 
-pub const FAULTS: [Fault; 54] = [
+pub const FAULTS: [Fault; 55] = [
     lasting("kill-one", Lasting::Kill(Share::One)),
     lasting("kill-minority", Lasting::Kill(Share::Minority)),
     lasting("kill-all", Lasting::Kill(Share::All)),
@@ -146,6 +146,7 @@ pub const FAULTS: [Fault; 54] = [
     overload("overload-queued", Load::Queued),
     overload("overload-retained", Load::Retained),
     overload("overload-bulk", Load::Bulk),
+    overload("overload-broadcasts", Load::Broadcasts),
     overload("overload-http", Load::Http),
     overload("overload-batches", Load::Batches),
     overload("overload-readers", Load::Readers),

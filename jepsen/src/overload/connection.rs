@@ -19,6 +19,7 @@ use crate::mqtt::wire::{self, Connect, Packet, Publish, Version};
 /// Longer than any connection of a load is idle, so that none needs pings.
 const KEEP_ALIVE_S: u16 = 3600;
 const READ_BYTES: usize = 1024;
+const DISCARDED_BYTES: usize = 16 << 10;
 
 /// The broker that gets the load.
 pub struct Target {
@@ -101,6 +102,7 @@ impl Connection {
 
     /// Reads until the connection ends. It decodes nothing, which keeps the suite's own CPU time low.
     pub async fn discard_input(&mut self) {
+        self.input.reserve(DISCARDED_BYTES);
         while poll_fn(|cx| self.poll_exchange(cx)).await.is_ok() {
             self.input.clear();
         }

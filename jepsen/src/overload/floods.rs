@@ -38,6 +38,8 @@ pub enum Request {
     /// A message for an offline session.
     Queued,
     Retained,
+    /// A message for subscribers with QoS 0. Each client has one topic.
+    Broadcast,
 }
 
 /// One client of a flood. It numbers its requests from 1.
@@ -117,14 +119,15 @@ impl Flooder<'_> {
             connection.send(Packet::Unsubscribe(id, self.topic(self.sent - 1)));
         } else {
             let payload = [&self.sent.to_be_bytes(), self.padding].concat();
-            connection.publish(id, self.topic(self.sent % TOPICS), payload.into(), self.request == Request::Retained);
+            let topic = self.topic(if self.request == Request::Broadcast { 0 } else { self.sent % TOPICS });
+            connection.publish(id, topic, payload.into(), self.request == Request::Retained);
         }
         id
     }
 
     fn acknowledged(&mut self, number: u64) {
         let is_owed = match self.request {
-            Request::Subscribe => false,
+            Request::Subscribe | Request::Broadcast => false,
             Request::Queued => {
                 number as usize <= QUEUE_MESSAGES.min(QUEUE_BYTES / (self.padding.len() + OVERHEAD_BYTES))
             }
@@ -203,7 +206,7 @@ impl Experiment<'_> {
         };
         let running = flooders.iter_mut().zip(connections).map(|(flooder, first)| flooder.run(first, &demand));
         let usual = with_clients(running, ramp).await?;
-        if request == Request::Subscribe {
+        if matches!(request, Request::Subscribe | Request::Broadcast) {
             return self.recover(usual).await;
         }
         self.measure_recovery(usual).await;

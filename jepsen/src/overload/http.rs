@@ -7,11 +7,9 @@ use bytes::Bytes;
 use reqwest::{Client, ClientBuilder, Url};
 use rustls::RootCertStore;
 
-use super::connection::{Connection, Profile};
 use super::demand::Demand;
-use super::{Experiment, PATIENT, back_off, noise, prepare, probe_during, with_clients};
+use super::{Experiment, PATIENT, back_off, noise, probe_during, with_clients};
 use crate::hosts::tls_config;
-use crate::mqtt::wire::Packet;
 
 const PAYLOAD_BYTES: usize = 1000;
 /// The requests in flight while the capacity is measured.
@@ -76,15 +74,8 @@ impl Experiment<'_> {
 
     /// Each message has many subscribers, so the workers are the bottleneck.
     pub(super) async fn batches(&self) -> Result<()> {
-        let subscribe = async |place| {
-            let mut connection = self.target.connect(place, &format!("subscriber-{place}"), Profile::Clean).await?;
-            connection.send(Packet::Subscribe(1, "flood".to_owned(), 0));
-            connection.confirmed().await.map(|()| connection)
-        };
-        let mut subscribers = prepare("subscribers connect", SUBSCRIBERS, subscribe).await?;
-        let readers = subscribers.iter_mut().map(Connection::discard_input);
         let lines = "{\"topic\": \"flood\"}\n".repeat(BATCH);
-        with_clients(readers, Box::pin(self.post(Body::Batch(lines.into()), MODERATE_BATCHES))).await
+        self.with_subscribers(SUBSCRIBERS, Box::pin(self.post(Body::Batch(lines.into()), MODERATE_BATCHES))).await
     }
 
     async fn post(&self, body: Body, moderate: usize) -> Result<()> {

@@ -3,6 +3,7 @@
 //! Each load prepares its sessions at full speed, throttles the nodes, measures their capacity, and then exceeds it.
 //! Except for `http`, it uses only MQTT and cgroups, so the broker need not be Rookery.
 
+mod broadcasts;
 mod churn;
 mod connection;
 mod demand;
@@ -72,6 +73,8 @@ pub enum Load {
     Retained,
     /// messages of 16 kB for offline sessions, on slow disks
     Bulk,
+    /// small messages, each for thousands of subscribers
+    Broadcasts,
     /// messages of 1 kB over HTTP, from thousands of connections
     Http,
     /// batches of small messages over HTTP, each for many subscribers
@@ -93,8 +96,10 @@ impl Load {
 
     /// Whether it rises until it exceeds the capacity, however large that is.
     pub fn is_ramp(self) -> bool {
-        matches!(self, Self::Connects | Self::Subscribes | Self::Queued | Self::Retained | Self::Bulk)
-            || self.uses_http()
+        matches!(
+            self,
+            Self::Connects | Self::Subscribes | Self::Queued | Self::Retained | Self::Bulk | Self::Broadcasts
+        ) || self.uses_http()
     }
 
     pub fn uses_http(self) -> bool {
@@ -126,6 +131,7 @@ impl Experiment<'_> {
                 Load::Queued => self.flood(Request::Queued, 1000).await,
                 Load::Retained => self.flood(Request::Retained, 1000).await,
                 Load::Bulk => self.flood(Request::Queued, 16_000).await,
+                Load::Broadcasts => self.broadcasts().await,
                 Load::Http => self.http().await,
                 Load::Batches => self.batches().await,
                 Load::Readers => self.readers().await,

@@ -22,7 +22,7 @@ pub struct Scale {
     /// The memory limit of each node [default: 1024]
     #[arg(long, value_name = "MIB", value_parser = value_parser!(u64).range(64..=16_384))]
     memory_mib: Option<u64>,
-    /// The size of the fleet for connects and storm. Subscribes, http and batches have half as many [default: 8000]
+    /// The size of the fleet for connects and storm. Subscribes, broadcasts, http and batches have half as many [default: 8000]
     #[arg(long, value_parser = value_parser!(u32).range(1..=25_000))]
     devices: Option<u32>,
     /// The clients of the load use TLS, and come from 128 addresses

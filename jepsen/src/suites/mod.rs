@@ -36,7 +36,7 @@ pub struct OverloadOptions {
     /// The loads, with commas. Each takes a minute or two
     #[arg(
         value_delimiter = ',',
-        default_value = "connects,storm,subscribes,queued,retained,bulk,http,batches,readers"
+        default_value = "connects,storm,subscribes,queued,retained,bulk,broadcasts,http,batches,readers"
     )]
     loads: Vec<Load>,
     /// The number of nodes
