@@ -1,5 +1,7 @@
 //! A worker's mailbox: messages from other threads.
 
+mod acceptances;
+
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::mem;
@@ -20,6 +22,7 @@ use rookery_shard::worker_api::{
 };
 use rookery_storage::retained::Page;
 
+use self::acceptances::advance_acceptances;
 use super::core::{Admitted, ConnKey, ConnectQueues, Logged, Passed, ProgramPublish, Settings, Transport, Verdict};
 use super::pipe::Pipe;
 use super::transport::Incoming;
@@ -164,8 +167,8 @@ impl Queue {
 }
 
 impl Mailbox {
-    /// How many [`Mail::Publish`] each broker may have in the mailbox. A worker reads no sockets until it has handled
-    /// all its mail, so a long queue would delay other brokers' clients (R21).
+    /// How many [`Mail::Publish`] each broker may have in the mailbox. A worker reads no sockets between
+    /// them, so a long queue would delay other brokers' clients (R21).
     pub const MOST_PUBLISHES: usize = 256;
 
     /// Waits until the broker may post `count` messages with [`Mailbox::post_publishes`]. The caller needs a timeout,
@@ -253,23 +256,26 @@ impl Mailbox {
         if self.is_empty() { Poll::Pending } else { Poll::Ready(()) }
     }
 
-    /// Moves everything to these lists. `mail` must be empty.
+    /// Moves everything to these lists. While `mail` has something left, only acceptances are added to it, at its front.
     pub(crate) fn take(&self, mail: &mut Vec<Mail>, woken: &mut VecDeque<u32>) {
         let mut queue = self.queue.lock();
-        mem::swap(&mut queue.mail, mail);
         woken.extend(queue.woken.drain(..));
+        if !mail.is_empty() {
+            return advance_acceptances(mail, &mut queue.mail);
+        }
+        mem::swap(&mut queue.mail, mail);
         let rooms = mem::take(&mut queue.rooms);
         // Unlock first, because releasing the permits wakes senders that need the lock.
         drop(queue);
         drop(rooms);
     }
 
-    /// Takes the mail only if all of it is batches and confirmations from other workers, and no socket is ready. Returns
-    /// whether it took the mail. `into` must be empty.
+    /// Takes the mail only if all of it is batches and confirmations from other workers, no socket is ready, and `into`
+    /// is empty. Returns whether it took the mail.
     pub(crate) fn take_batches(&self, into: &mut Vec<Mail>) -> bool {
         let mut queue = self.queue.lock();
         let is_batch = |mail: &Mail| matches!(mail, Mail::Local(_) | Mail::LocalAccepted { .. });
-        let takes = queue.woken.is_empty() && queue.mail.iter().all(is_batch);
+        let takes = into.is_empty() && queue.woken.is_empty() && queue.mail.iter().all(is_batch);
         if takes {
             mem::swap(&mut queue.mail, into);
         }

@@ -225,7 +225,8 @@ fn turn(
         // A device may send CONNECT and PUBLISH, and close its socket without waiting. Then the CONNACK cannot be
         // written, but what has arrived still counts.
         let is_broken = matches!(write(shared, key, incoming, cx), Poll::Ready(Err(_)));
-        let idle = || if is_broken { Poll::Ready(End::Gone) } else { Poll::Pending };
+        let is_gone = || is_broken && !shared.core.borrow().outlasts_socket(key);
+        let idle = || if is_gone() { Poll::Ready(End::Gone) } else { Poll::Pending };
         if shared.core.borrow().closing(key) {
             return Poll::Ready(End::Closing);
         }

@@ -8,7 +8,7 @@ mod feeds;
 mod mail;
 mod parked;
 mod programs;
-mod ready;
+mod slots;
 mod turns;
 
 use std::cell::{Cell, RefCell};
@@ -363,7 +363,7 @@ impl Shared {
 
     fn needs_flush(&self) -> bool {
         let core = self.core.borrow();
-        core.has_batches() || core.has_refusals()
+        core.has_batches() || core.has_refusals() || core.has_broadcast()
     }
 
     /// Flushes, if there is a need. With `may_stand_in`, it may return a worker that has got a batch, and was not woken.
@@ -372,6 +372,9 @@ impl Shared {
             self.may_stand_in.set(may_stand_in);
             self.flush();
             self.may_stand_in.set(false);
+            if self.core.borrow().has_broadcast() {
+                self.step(Input::NextTurn);
+            }
         }
         self.unwoken.take()
     }

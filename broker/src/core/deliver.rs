@@ -93,7 +93,14 @@ impl Core {
         }
         self.stats.publishes_delivered += delivered;
         self.tenants[tenant].count_delivered(delivered, delivered * message.payload.len() as u64);
-        self.tenants.copied(tenant, written * message.copied_bytes(), self.room.capacity);
+        self.count_copied(tenant, written * message.copied_bytes());
+    }
+
+    /// These bytes were copied into the output of the tenant's connections.
+    #[inline]
+    pub(super) fn count_copied(&mut self, tenant: TenantIndex, bytes: usize) {
+        self.tenants.copied(tenant, bytes, self.room.capacity);
+        self.output_bytes = self.output_bytes.wrapping_add(bytes);
     }
 
     /// Puts a large message into the node's pool, if any of `to` needs it. False if there is no room.

@@ -104,6 +104,8 @@ pub enum Input<'a> {
     Rebalance { most: usize, before: Moment },
     /// The process has not run for a while, so sockets and mail may have been unread for that long.
     Resumed,
+    /// Other connections have had their turn, so publishers of broadcasts may go on.
+    NextTurn,
     /// Time passed.
     Tick,
 }

@@ -3,8 +3,9 @@
 //! The driver (`broker::worker`) calls, in this order:
 //! - [`Core::open`] for each new socket. The returned key identifies the connection;
 //! - [`Core::step`] with each [`Input`]; then it performs the [`Effect`]s, in order;
-//! - [`Core::flush`] once in each turn of its loop: sends the turn's publishes to other workers and nodes, in one batch
-//!   for each;
+//! - [`Core::flush`] once in each turn of its loop: sends the turn's publishes to other workers and nodes, in
+//!   batches;
+//! - [`Core::step`] with [`Input::NextTurn`] after that, if [`Core::has_broadcast`];
 //! - for each key of [`Core::take_dirty`], writes [`Core::outbound`] to the socket and calls
 //!   [`Core::drained`] when it took bytes;
 //! - [`Core::next_wakeup`] says when [`Input::Tick`] is due at the latest.
@@ -155,6 +156,8 @@ pub struct Core {
     greeted: Option<(ConnKey, Box<Admitted>)>,
     /// The last number in a deduplication key, see `mqtt::session::DedupKey`.
     last_dedup_number: u16,
+    /// See [`Core::output_bytes`].
+    output_bytes: usize,
     /// Whether the interest of all live nodes is known (R11). Only then may clients publish.
     interest_complete: bool,
     /// Whether this node's lease is over (R1), as of this step.
@@ -212,6 +215,7 @@ impl Core {
             elsewhere: BTreeMap::new(),
             redirection: None,
             last_dedup_number: 0,
+            output_bytes: 0,
             interest_complete: false,
             lapsed: false,
             is_cut_off: false,
@@ -349,6 +353,7 @@ impl Core {
             Input::Redirect { most } => self.on_redirect(most, view, out),
             Input::EndRedirect => self.redirection = None,
             Input::Rebalance { most, before } => self.on_rebalance(most, before, out),
+            Input::NextTurn => self.gates.end_deliveries(),
             Input::Resumed => self.on_pause_ended(now),
             Input::Tick => self.on_tick(now, view, out),
         }
@@ -401,6 +406,11 @@ impl Core {
         self.clients.outbound(key)
     }
 
+    /// Counts the bytes of messages that were copied into the output of connections. It wraps.
+    pub fn output_bytes(&self) -> usize {
+        self.output_bytes
+    }
+
     /// Whether [`Core::flush`] has something to do.
     pub fn has_batches(&self) -> bool {
         self.routes.is_due()
@@ -411,6 +421,17 @@ impl Core {
             || self.ingests.is_due()
             || self.feeds.are_due()
             || self.slow_subscribers.are_due()
+    }
+
+    /// Whether a broadcast was delivered to this worker's clients since the last [`Input::NextTurn`].
+    pub fn has_broadcast(&self) -> bool {
+        self.gates.has_deliveries()
+    }
+
+    /// Whether the connection stays although its socket has failed. It has a QoS 0 message that waits for its turn (R21),
+    /// which its client will not send again. A member of a shared subscription would be given messages meanwhile.
+    pub fn outlasts_socket(&self, key: ConnKey) -> bool {
+        self.clients.waits_with_qos_0(key) && self.clients.served(key).is_some_and(|client| !client.may_be_member())
     }
 
     /// Whether [`Core::take_refusals`] has any.

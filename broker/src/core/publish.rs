@@ -3,6 +3,7 @@
 mod admit;
 mod append;
 mod ask;
+mod broadcast;
 mod forward;
 mod own;
 mod pipeline;

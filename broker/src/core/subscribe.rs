@@ -20,7 +20,7 @@ use super::consume::consumers_for;
 use super::gates::{GateId, Waiting};
 use super::keys::{FOR_TURN, TenantIndex};
 use super::read::Fault;
-use super::tenants::{Interest, Options, is_shared, of_subscription};
+use super::tenants::{Announcement, Interest, Options, is_shared, of_subscription};
 use super::{Attempt, ConnKey, Core, Effect};
 use crate::mqtt::codec::{
     Packet, PacketId, QoS, ReasonCode, ReasonProperties, Suback, Subscribe, SubscribeFilter, Unsuback, Unsubscribe,
@@ -191,7 +191,8 @@ impl Core {
         if client.subscribed(filter.clone()) {
             self.tenants.attribute(client.admitted(), 0, of_subscription(filter));
         }
-        let tenant = &mut self.tenants[client.tenant()];
+        let index = client.tenant();
+        let tenant = &mut self.tenants[index];
         let (broker, token) = (tenant.broker(), self.barriers.last_token + 1);
         let need = match options.qos {
             _ if is_shared(filter) => Need::Acceptance,
@@ -215,7 +216,21 @@ impl Core {
         };
         // After the new need, so that the others have the filter all the time.
         out.extend(ended.map(|need| Effect::Unsubscribe { broker, filter: filter.clone(), need }));
+        self.announce_fanouts(index, out);
         barrier
+    }
+
+    /// Tells other workers and nodes which filters have many subscribers here. Nobody waits for that.
+    fn announce_fanouts(&mut self, tenant: TenantIndex, out: &mut Vec<Effect>) {
+        let (broker, need) = (self.tenants[tenant].broker(), Need::Copy);
+        for announcement in self.tenants[tenant].take_announcements() {
+            out.push(match announcement {
+                Announcement::Add(filter) => {
+                    Effect::Subscribe { broker, filter, need, token: self.barriers.next_token() }
+                }
+                Announcement::Remove(filter) => Effect::Unsubscribe { broker, filter, need },
+            });
+        }
     }
 
     /// Undoes a subscription that SUBACK refuses. If it `replaced` an earlier subscription, this restores the earlier
@@ -347,10 +362,10 @@ impl Core {
     }
 
     fn withdraw(&mut self, key: ConnKey, tenant: TenantIndex, filter: Arc<str>, out: &mut Vec<Effect>) {
-        let tenant = &mut self.tenants[tenant];
-        if let Some(need) = tenant.unsubscribe(key, &filter) {
-            out.push(Effect::Unsubscribe { broker: tenant.broker(), filter, need });
+        if let Some(need) = self.tenants[tenant].unsubscribe(key, &filter) {
+            out.push(Effect::Unsubscribe { broker: self.tenants[tenant].broker(), filter, need });
         }
+        self.announce_fanouts(tenant, out);
     }
 
     /// Ends all subscriptions of a connection that has ended.

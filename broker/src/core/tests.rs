@@ -23,6 +23,7 @@ mod admission;
 mod after_bursts;
 mod again;
 mod bodies;
+mod broadcasts;
 mod bursts;
 mod confirm;
 mod connection_limit;

@@ -40,7 +40,7 @@ impl Core {
         self.end_abandoned_traces(now);
         self.end_abandoned_samplers(now);
         self.end_overdue_waits(now, view, out);
-        self.give_up_on_bystanders();
+        self.give_up_on_bystanders(now, out);
         self.release_overdue_claims(now);
         self.confirm_kept(now, out);
         self.retain_again(now);

@@ -32,19 +32,30 @@ impl Core {
 
     #[inline(never)]
     fn give_due_turns(&mut self, now: Moment, out: &mut Vec<Effect>) {
-        while let Some(Turn { gate, broker, who }) =
-            self.gates.begin_turn(now, still_waits(&self.clients, &self.parking))
-        {
-            match who {
-                Waiting::Connection(key) if gate == GateId::Connects => self.on_turn_to_connect(now, key, out),
-                Waiting::Connection(key) if gate == GateId::Disconnects => self.on_turn_to_end(now, key, out),
-                Waiting::Connection(key) => {
-                    self.clients.end_wait_for_turn(key);
-                    self.resume(now, key, out);
-                }
-                Waiting::Parked(key) => self.on_turn_of_parked(now, key),
-                Waiting::HeldMessages => self.publish_ready_of(now, broker, out),
+        while let Some(turn) = self.gates.begin_turn(now, still_waits(&self.clients, &self.parking)) {
+            self.end_wait(now, turn, out);
+        }
+    }
+
+    /// All publishers that wait at the gate try again.
+    pub(super) fn retry_publishers(&mut self, now: Moment, gate: GateId, out: &mut Vec<Effect>) {
+        for (broker, who) in self.gates.take_waiters(gate) {
+            if still_waits(&self.clients, &self.parking)(gate, who) {
+                self.end_wait(now, Turn { gate, broker, who }, out);
             }
+        }
+    }
+
+    fn end_wait(&mut self, now: Moment, Turn { gate, broker, who }: Turn, out: &mut Vec<Effect>) {
+        match who {
+            Waiting::Connection(key) if gate == GateId::Connects => self.on_turn_to_connect(now, key, out),
+            Waiting::Connection(key) if gate == GateId::Disconnects => self.on_turn_to_end(now, key, out),
+            Waiting::Connection(key) => {
+                self.clients.end_wait_for_turn(key);
+                self.resume(now, key, out);
+            }
+            Waiting::Parked(key) => self.on_turn_of_parked(now, key),
+            Waiting::HeldMessages => self.publish_ready_of(now, broker, out),
         }
     }
 

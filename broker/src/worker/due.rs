@@ -1,12 +1,13 @@
 //! Which connections have something to do, and when.
 
-use std::collections::VecDeque;
 use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::task::ArcWake;
+use rookery_base::ids::BrokerId;
 
+use super::slots::Slots;
 use crate::mailbox::Mailbox;
 
 /// A worker looks for new input after it has served so many connections of a round.
@@ -16,17 +17,26 @@ pub(super) const READ_AHEAD_BYTES: usize = 128 << 10;
 /// A larger write is hardly cheaper for each byte.
 const LARGE_WRITE_BYTES: usize = 32 << 10;
 
-/// The slots of the connections that have output or are to be closed, oldest first, each at most once.
+/// The bytes that a worker has handled so far. Both counts wrap.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Traffic {
+    pub input: usize,
+    /// What it has copied into the output of connections.
+    pub output: usize,
+}
+
+/// The slots of the connections that have output or are to be closed, each at most once. Brokers take turns if there are
+/// more than a slice.
 ///
 /// They are served in rounds. A write costs about the same for one message as for ten, so a worker takes new input between the
 /// slices of a long round: the connections that still wait get those messages with the same write.
 #[derive(Default)]
 pub(super) struct Due {
-    slots: VecDeque<u32>,
+    slots: Slots,
     is_due: Vec<bool>,
     left_in_round: usize,
-    /// The count of input bytes when the round began.
-    input_before: usize,
+    /// When the round began.
+    before: Traffic,
 }
 
 impl Due {
@@ -36,16 +46,19 @@ impl Due {
             self.is_due.resize(at + 1, false);
         }
         if !mem::replace(&mut self.is_due[at], true) {
-            self.slots.push_back(slot);
+            self.slots.recent.push_back(slot);
         }
     }
 
-    /// How many connections to serve before the next input. `input_bytes` counts all input so far.
-    pub(super) fn next_slice(&mut self, input_bytes: usize) -> usize {
+    /// How many connections to serve before the next input.
+    pub(super) fn next_slice(&mut self, now: Traffic, broker_of: impl Fn(u32) -> Option<BrokerId>) -> usize {
+        self.slots.share_above(SLICE, broker_of);
         if self.left_in_round == 0 {
-            (self.left_in_round, self.input_before) = (self.slots.len(), input_bytes);
+            (self.left_in_round, self.before) = (self.slots.len(), now);
         }
-        let may_read = input_bytes.wrapping_sub(self.input_before) < READ_AHEAD_BYTES;
+        // With many subscribers, little input makes enough output for a large write to each.
+        let may_read = now.input.wrapping_sub(self.before.input) < READ_AHEAD_BYTES
+            && now.output.wrapping_sub(self.before.output) < self.slots.len() * LARGE_WRITE_BYTES;
         if may_read { self.left_in_round.min(SLICE) } else { self.left_in_round }
     }
 
@@ -57,7 +70,7 @@ impl Due {
 
     pub(super) fn take(&mut self) -> Option<u32> {
         self.left_in_round = self.left_in_round.saturating_sub(1);
-        self.slots.pop_front().inspect(|slot| self.is_due[*slot as usize] = false)
+        self.slots.take().inspect(|slot| self.is_due[*slot as usize] = false)
     }
 
     pub(super) fn len(&self) -> usize {
@@ -95,8 +108,33 @@ impl ArcWake for Alarm {
 mod tests {
     use super::*;
 
-    fn serve(due: &mut Due, input_bytes: usize) -> Vec<u32> {
-        (0..due.next_slice(input_bytes)).filter_map(|_| due.take()).collect()
+    const QUIET: u32 = 5000;
+
+    fn serve_after(due: &mut Due, traffic: Traffic) -> Vec<u32> {
+        let count = due.next_slice(traffic, |slot| Some(BrokerId((slot == QUIET).into())));
+        (0..count).filter_map(|_| due.take()).collect()
+    }
+
+    fn serve(due: &mut Due, input: usize) -> Vec<u32> {
+        serve_after(due, Traffic { input, output: 0 })
+    }
+
+    #[test]
+    fn a_quiet_broker_does_not_wait_for_the_round_of_a_broadcast() {
+        let mut due = Due::default();
+        (0..1000).for_each(|slot| due.add(slot));
+        serve(&mut due, 0);
+        due.add(QUIET);
+        assert_eq!(serve(&mut due, 0)[..3], [32, QUIET, 33]);
+    }
+
+    #[test]
+    fn a_round_is_finished_at_once_when_it_has_a_large_write_for_each_connection() {
+        let mut due = Due::default();
+        (0..1032).for_each(|slot| due.add(slot));
+        serve(&mut due, 0);
+        assert_eq!(serve_after(&mut due, Traffic { input: 0, output: 990 * LARGE_WRITE_BYTES }).len(), 32);
+        assert_eq!(serve_after(&mut due, Traffic { input: 0, output: 990 * LARGE_WRITE_BYTES }).len(), 968);
     }
 
     #[test]

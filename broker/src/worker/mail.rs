@@ -1,33 +1,71 @@
 //! Turns a worker's mail into inputs for its core.
 
+use std::collections::VecDeque;
+use std::mem;
 use std::sync::atomic::Ordering;
 
 use rookery_base::clock::Moment;
 use rookery_base::ids::WorkerId;
 use rookery_base::small_map::SmallMap;
-use rookery_shard::worker_api::{ClusterEvent, FeedEvent, Holder};
+use rookery_shard::worker_api::{ClusterEvent, FeedEvent, Holder, Run};
 
 use super::Shared;
 use super::arrivals::Arrival;
-use super::turns::Turns;
+use super::turns::{LONGEST_STEP, Turns};
 use crate::core::{Input, Passed, Via, origin};
 use crate::mailbox::Mail;
 use crate::transport::Incoming;
 
+/// The state of one pass over the mail.
+#[derive(Default)]
+struct Sweep {
+    /// The last batch of each other worker.
+    accepted: SmallMap<WorkerId, u64>,
+    /// Set at the first batch.
+    deadline: Option<Moment>,
+}
+
 impl Turns {
-    /// Handles the mail that was taken from the mailbox.
+    /// Handles the mail that was taken from the mailbox. If batches take long, the rest stays for the next turn, in order.
     pub(super) fn sweep(&mut self) {
-        let (mut mail, mut accepted) = (std::mem::take(&mut self.mail), SmallMap::default());
-        mail.drain(..).for_each(|item| self.handle(item, &mut accepted));
-        self.mail = mail;
+        let (mut mail, mut sweep) = (VecDeque::from(mem::take(&mut self.mail)), Sweep::default());
+        while let Some(item) = mail.pop_front() {
+            if !self.deliver_batch(&item, &mut sweep) {
+                mail.push_front(item);
+                break;
+            }
+            self.handle(item, &mut sweep);
+        }
+        self.mail = mail.into();
         let config = &self.shared.config;
-        for (to, &through) in accepted.iter() {
+        for (to, &through) in sweep.accepted.iter() {
             config.mailboxes[usize::from(to.0)].post(Mail::LocalAccepted { from: config.id, through });
         }
     }
 
-    /// `accepted`: the last batch of each other worker.
-    fn handle(&mut self, item: Mail, accepted: &mut SmallMap<WorkerId, u64>) {
+    /// Delivers the messages of `item`, if it is a batch. Returns `false` if some are left.
+    fn deliver_batch(&mut self, item: &Mail, sweep: &mut Sweep) -> bool {
+        let shared = &self.shared;
+        let (origin, via, runs): (_, _, &[Run]) = match item {
+            Mail::Local(batch) => (origin(shared.config.incarnation, batch.from), Via::Worker, &batch.runs),
+            Mail::Cluster(ClusterEvent::Forwarded(batch)) => {
+                (origin(batch.origin, batch.worker), Via::Node { workers: &batch.workers, seq: batch.seq }, &batch.runs)
+            }
+            _ => return true,
+        };
+        for (number, runs) in runs.chunks(1).enumerate().skip(mem::take(&mut self.delivered_runs)) {
+            let now = shared.now();
+            if now >= *sweep.deadline.get_or_insert(now + LONGEST_STEP) {
+                self.delivered_runs = number;
+                return false;
+            }
+            shared.step(Input::Forwarded { origin, via, runs });
+        }
+        true
+    }
+
+    /// Handles one piece of mail. A batch is only confirmed here, after [`Turns::deliver_batch`].
+    fn handle(&mut self, item: Mail, sweep: &mut Sweep) {
         let shared = &self.shared;
         // Every handled message proves that the worker is not stuck (R4), even if the whole mailbox takes long.
         shared.config.progress.fetch_add(1, Ordering::Relaxed);
@@ -53,11 +91,7 @@ impl Turns {
             }
             Mail::AdoptPassed { incoming, passed } => self.adopt_passed(incoming, *passed),
             Mail::Authenticated { conn, result } => shared.step(Input::Authenticated { conn, result }),
-            Mail::Local(batch) => {
-                let origin = origin(shared.config.incarnation, batch.from);
-                shared.step(Input::Forwarded { origin, via: Via::Worker, runs: &batch.runs });
-                accepted.insert(batch.from, batch.seq);
-            }
+            Mail::Local(batch) => _ = sweep.accepted.insert(batch.from, batch.seq),
             Mail::LocalAccepted { from, through } => {
                 shared.step(Input::Accepted { from: Holder::Worker(from), through });
             }
@@ -117,12 +151,7 @@ impl Turns {
 
 fn on_cluster(shared: &Shared, event: ClusterEvent) {
     match event {
-        ClusterEvent::Forwarded(batch) => {
-            let origin = origin(batch.origin, batch.worker);
-            let via = Via::Node { workers: &batch.workers, seq: batch.seq };
-            shared.step(Input::Forwarded { origin, via, runs: &batch.runs });
-            batch.receipt.done();
-        }
+        ClusterEvent::Forwarded(batch) => batch.receipt.done(),
         ClusterEvent::Accepted { peer, through } => {
             shared.step(Input::Accepted { from: Holder::Peer(peer), through });
         }

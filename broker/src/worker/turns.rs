@@ -13,16 +13,16 @@ use std::time::Duration;
 use futures_util::task::waker_ref;
 use parking_lot::Mutex;
 use rookery_base::clock::Moment;
-use rookery_base::ids::WorkerId;
+use rookery_base::ids::{BrokerId, WorkerId};
 use rookery_shard::worker_api::InterestChange;
 use tokio::runtime::Handle;
 use tokio::task::{coop, yield_now};
 use tokio::time::{Sleep, sleep, timeout};
 
 use super::arrivals::Arrivals;
-use super::due::Alarm;
+use super::due::{Alarm, Traffic};
 use super::parked::ParkedSockets;
-use super::ready::Ready;
+use super::slots::Slots;
 use super::{Input, PROGRESS_EVERY, Shared, Stats};
 use crate::core::{ConnKey, ConnectQueues};
 use crate::mailbox::{Mail, Mailbox};
@@ -38,6 +38,11 @@ const PAUSED_AFTER: Duration = Duration::from_secs(1);
 const DRAIN: Duration = Duration::from_secs(2);
 /// A worker has little to do if a turn concerns at most so many connections. It also serves at most so many for a sleeper.
 const FEW_CONNECTIONS: usize = 8;
+/// Most ready sockets in one turn. Mail and ticks must not wait for all of them.
+const SOCKETS_PER_TURN: usize = 128;
+/// How long a turn delivers batches, and how long it reads sockets. Sockets that it leaves become a backlog, in which
+/// brokers take turns.
+pub(super) const LONGEST_STEP: Duration = Duration::from_millis(10);
 /// How long a turn works on a backlog of sockets before it looks for those of other brokers.
 const BACKLOG_TURN: Duration = Duration::from_millis(2);
 
@@ -48,8 +53,12 @@ pub(crate) struct Turns {
     connections: Vec<Option<Served>>,
     pub(super) arrivals: Arrivals,
     pub(super) parked: ParkedSockets,
+    /// Taken from the mailbox, and not handled yet.
     pub(super) mail: Vec<Mail>,
-    ready: Ready,
+    /// How many runs of the first batch in `mail` are delivered.
+    pub(super) delivered_runs: usize,
+    /// The connections whose sockets or timers are ready, each once.
+    ready: Slots,
     /// The reason code for clients, once [`Mail::Stop`] has come.
     pub(super) stop: Option<ReasonCode>,
     /// Has the worker's sockets and timers.
@@ -109,8 +118,18 @@ impl Drop for Owner {
 
 impl Turns {
     pub(super) fn new(shared: Shared) -> Box<Self> {
-        let (connections, arrivals, parked, mail, ready) = Default::default();
-        Box::new(Self { shared, connections, arrivals, parked, mail, ready, stop: None, runtime: Handle::current() })
+        let (connections, arrivals, parked, mail, delivered_runs, ready) = Default::default();
+        Box::new(Self {
+            shared,
+            connections,
+            arrivals,
+            parked,
+            mail,
+            delivered_runs,
+            ready,
+            stop: None,
+            runtime: Handle::current(),
+        })
     }
 
     /// Takes turns until [`Mail::Stop`] has come, and the sockets are closed.
@@ -141,7 +160,7 @@ impl Turns {
             self.parked.tick();
             self.arrivals.tick();
         }
-        self.shared.own_mailbox().take(&mut self.mail, &mut self.ready.woken);
+        self.shared.own_mailbox().take(&mut self.mail, &mut self.ready.recent);
         let is_quiet = self.mail.len() + self.ready.len() <= FEW_CONNECTIONS;
         let has_mail = !self.mail.is_empty();
         self.sweep();
@@ -152,9 +171,22 @@ impl Turns {
         if self.has_arrivals() {
             self.serve_arrivals();
         }
+        self.read_sockets().await;
+        if let Some(sleeper) = self.shared.flush_due(is_quiet && self.due() <= FEW_CONNECTIONS) {
+            self.stand_in_for(sleeper);
+        }
+        for _ in 0..self.next_slice() {
+            renew_budget().await;
+            self.serve_next_due();
+        }
+    }
+
+    async fn read_sockets(&mut self) {
         let input_before = self.shared.input_bytes.get();
-        let sockets = self.choose_sockets();
-        let deadline = self.ready.has_backlog().then(|| self.shared.now() + BACKLOG_TURN);
+        self.ready.share_above(SOCKETS_PER_TURN, brokers(&self.shared, &self.connections));
+        let sockets = self.ready.len().min(SOCKETS_PER_TURN);
+        let time = if self.ready.has_backlog() { BACKLOG_TURN } else { LONGEST_STEP };
+        let deadline = (sockets > 1).then(|| self.shared.now() + time);
         for _ in 0..sockets {
             renew_budget().await;
             let Some(slot) = self.ready.take() else { break };
@@ -162,23 +194,16 @@ impl Turns {
             if self.shared.due.get_mut().has_read_enough(self.shared.input_bytes.get().wrapping_sub(input_before))
                 || deadline.is_some_and(|deadline| self.shared.now() >= deadline)
             {
-                break;
+                return self.ready.share_above(0, brokers(&self.shared, &self.connections));
             }
-        }
-        if let Some(sleeper) = self.shared.flush_due(is_quiet && self.due() <= FEW_CONNECTIONS) {
-            self.stand_in_for(sleeper);
-        }
-        for _ in 0..self.shared.due.get_mut().next_slice(self.shared.input_bytes.get()) {
-            renew_budget().await;
-            self.serve_next_due();
         }
     }
 
-    /// Returns how many sockets this turn may read.
-    fn choose_sockets(&mut self) -> usize {
-        let core = self.shared.core.borrow();
-        self.ready
-            .begin_turn(|slot| core.holding(self.connections.get(slot as usize)?.as_ref()?.connection.key())?.broker)
+    /// Returns how many connections this turn writes to.
+    fn next_slice(&self) -> usize {
+        let traffic =
+            Traffic { input: self.shared.input_bytes.get(), output: self.shared.core.borrow().output_bytes() };
+        self.shared.due.borrow_mut().next_slice(traffic, brokers(&self.shared, &self.connections))
     }
 
     fn due(&self) -> usize {
@@ -191,7 +216,7 @@ impl Turns {
 
     /// Whether something that was handled has consequences that are still to be carried out.
     fn has_work_left(&self) -> bool {
-        self.due() > 0 || self.shared.needs_flush() || self.has_arrivals()
+        self.due() > 0 || self.shared.needs_flush() || self.has_arrivals() || !self.mail.is_empty()
     }
 
     fn serve_next_due(&mut self) {
@@ -218,7 +243,7 @@ impl Turns {
         let (slot, alarm) = (key.index as usize, Alarm::new(key.index, self.shared.mailbox()));
         self.connections.resize_with(self.connections.len().max(slot + 1), || None);
         self.connections[slot] = Some(Served { connection: Connection::new(key, incoming), alarm });
-        self.ready.woken.push_back(key.index);
+        self.ready.recent.push_back(key.index);
     }
 
     /// Takes the turn of a worker that has got a batch without being woken. Wakes it if that leaves anything to do.
@@ -268,6 +293,11 @@ impl Turns {
         }
         self.shared.config.services.meter(self.shared.core.borrow_mut().take_traffic());
     }
+}
+
+/// Returns a function that finds the broker of a slot.
+fn brokers(shared: &Shared, connections: &[Option<Served>]) -> impl Fn(u32) -> Option<BrokerId> {
+    move |slot| shared.core.borrow().holding(connections.get(slot as usize)?.as_ref()?.connection.key())?.broker
 }
 
 /// The runtime lets a task use only so many sockets before it must yield.

@@ -1,6 +1,7 @@
 //! MQTT across nodes.
 
 pub mod bad_packets;
+mod broadcasts;
 mod memory;
 mod retained;
 pub mod sessions;

@@ -11,13 +11,16 @@ use super::connection::{Phase, Queued};
 use crate::core::gates::GateId;
 use crate::core::keys::{ConnKey, FOR_END, FOR_TURN};
 use crate::core::view::Admitted;
+use crate::mqtt::codec::PacketType;
 
 /// After this wait, the client may have given up unnoticed and be served elsewhere. Its claim must not displace that
 /// connection (R5).
 pub const MAY_HAVE_LEFT: Duration = Duration::from_secs(5);
-/// So many SUBSCRIBEs and UNSUBSCRIBEs, within so many seconds of CONNACK, are a part of connecting.
+/// This many SUBSCRIBEs, UNSUBSCRIBEs and broadcasts, within this many seconds of CONNACK, are a part of connecting.
 const FIRST_REQUESTS: u8 = 8;
 const FIRST_SECONDS: u64 = 5;
+/// The QoS in the first byte of a PUBLISH.
+const QOS_BITS: u8 = 0b0110;
 
 /// The subscriptions that a client makes right after CONNACK. They do not wait for a turn again: a client that gave up
 /// on them would waste the work of its CONNECT.
@@ -94,6 +97,13 @@ impl Clients {
             Phase::Active(_) => conn.blocked_on == Some(if gate == GateId::Disconnects { FOR_END } else { FOR_TURN }),
             _ => false,
         })
+    }
+
+    /// Whether the packet that waits for the connection's turn is a PUBLISH with QoS 0.
+    pub fn waits_with_qos_0(&self, key: ConnKey) -> bool {
+        let is_qos_0 = |first: &u8| PacketType::of(*first) == Some(PacketType::Publish) && first & QOS_BITS == 0;
+        self.conn(key)
+            .is_some_and(|conn| conn.blocked_on == Some(FOR_TURN) && conn.unread().first().is_some_and(is_qos_0))
     }
 
     /// Whether the connection's socket is gone, and its end waits for its turn.

@@ -25,13 +25,15 @@ pub(super) struct Gate {
     ring: VecDeque<BrokerId>,
     /// The sum of the shares' waiters.
     waiters: usize,
+    /// When broadcasts last took more than half the target.
+    pub late_at: Option<Moment>,
 }
 
 impl Gate {
     pub fn new(id: GateId, targets: Targets) -> Self {
         let mut window = Window::new(id.common_floor());
         window.set_ceiling(targets.ceiling_of(id));
-        Self { id, window, shares: BTreeMap::new(), ring: VecDeque::new(), waiters: 0 }
+        Self { id, window, shares: BTreeMap::new(), ring: VecDeque::new(), waiters: 0, late_at: None }
     }
 
     /// See [`super::Gates::closed`]. `has_turn`: the work need not queue behind the broker's waiters.
@@ -126,6 +128,12 @@ impl Gate {
         None
     }
 
+    pub fn take_waiters(&mut self) -> Vec<(BrokerId, Waiting)> {
+        self.ring.clear();
+        self.waiters = 0;
+        self.shares.iter_mut().flat_map(|(broker, share)| share.take_waiters().map(move |who| (*broker, who))).collect()
+    }
+
     /// See [`Share::align`].
     pub fn align(&mut self, beat: u64) {
         self.shares.values_mut().for_each(|share| share.align(beat));
@@ -138,6 +146,11 @@ impl Gate {
     /// How much work was recently finished in one target delay.
     pub fn finished_per_target(&self) -> usize {
         self.window.finished_per_target()
+    }
+
+    /// The work of all brokers that is in flight.
+    pub fn in_flight(&self) -> usize {
+        self.window.in_flight()
     }
 
     pub fn has_waiters(&self) -> bool {

@@ -2,6 +2,7 @@
 //! admits as much as the cluster finishes within the target delay. The other clients wait for their *turn*, and nothing
 //! is read from them meanwhile. PURE.
 
+mod broadcasts;
 mod gate;
 mod patience;
 mod share;
@@ -16,6 +17,7 @@ use rookery_base::limits::{ADMISSION_DELAY, FORWARD_QUANTUM_BYTES, PUBLISH_TIMEO
 use rookery_base::mutants::Mutant;
 use rookery_base::quota::Ticket;
 
+pub use self::broadcasts::Broadcasts;
 use self::gate::Gate;
 use self::share::{LEAST_BACKLOG, Load};
 use super::keys::{ConnKey, ParkedKey, RouteIndex};
@@ -43,6 +45,11 @@ pub enum GateId {
     Shards,
     /// Publishes for another node, or for the store of retained messages.
     Route(RouteIndex),
+    /// Broadcasts for another worker or node.
+    Broadcasts(RouteIndex),
+    /// Broadcasts for this worker's clients. Its windows stay at their floors, and are free again in each turn of the
+    /// worker's loop.
+    Deliveries,
     /// SUBSCRIBE and UNSUBSCRIBE.
     Subscribes,
     /// CONNECT, and the first subscriptions of each connection.
@@ -54,7 +61,7 @@ pub enum GateId {
 impl GateId {
     fn work(self) -> Work {
         match self {
-            Self::Shards | Self::Route(_) => Work::Publishes,
+            Self::Shards | Self::Route(_) | Self::Broadcasts(_) | Self::Deliveries => Work::Publishes,
             Self::Subscribes => Work::Subscribes,
             Self::Connects => Work::Connects,
             Self::Disconnects => Work::Disconnects,
@@ -63,6 +70,7 @@ impl GateId {
 
     fn floor(self) -> usize {
         match self.work() {
+            Work::Publishes if matches!(self, Self::Broadcasts(_)) => broadcasts::FLOOR,
             Work::Publishes => PUBLISH_FLOOR,
             Work::Subscribes => SUBSCRIBE_FLOOR,
             Work::Connects | Work::Disconnects => CONNECT_FLOOR,
@@ -152,7 +160,11 @@ impl Targets {
 
     /// The most work that all brokers together may have in flight at the gate.
     fn ceiling_of(self, gate: GateId) -> usize {
-        if gate == GateId::Shards { self.queued_bytes } else { usize::MAX }
+        match gate {
+            GateId::Shards => self.queued_bytes,
+            GateId::Broadcasts(_) => broadcasts::CEILING,
+            _ => usize::MAX,
+        }
     }
 }
 
@@ -178,6 +190,8 @@ pub struct Gates {
     requests: BTreeMap<(ConnKey, Option<PacketId>), Request>,
     /// The lost connections whose releases are in flight, and since when.
     disconnects: BTreeMap<Nonce, (BrokerId, Moment)>,
+    /// The broadcasts that were delivered to this worker's clients in this turn of its loop.
+    deliveries: Vec<Broadcasts>,
     /// The gates at which somebody waits, and that may have room.
     due: BTreeSet<GateId>,
     passing: Passing,
@@ -280,6 +294,11 @@ impl Gates {
         if let Some((broker, began)) = self.disconnects.remove(&nonce) {
             self.finish(now, GateId::Disconnects, broker, Ticket::new(began, 1));
         }
+    }
+
+    /// Removes all who wait at the gate.
+    pub fn take_waiters(&mut self, gate: GateId) -> Vec<(BrokerId, Waiting)> {
+        self.all.get_mut(&gate).map(Gate::take_waiters).unwrap_or_default()
     }
 
     /// Whether [`Gates::begin_turn`] may find somebody.

@@ -9,6 +9,7 @@ use rookery_base::quota::Window;
 use super::patience::Patience;
 use super::waiters::{Order, Waiter, Waiters};
 use super::{GateId, Waiting};
+use crate::core::stats::Work;
 
 /// A broker is overloaded if its clients have had to wait for so long, without a break of [`BREAK`].
 const OVERLOADED_AFTER: Duration = Duration::from_secs(3);
@@ -64,7 +65,14 @@ impl Share {
 
     pub fn push(&mut self, now: Moment, who: Waiting, shard: Option<GroupId>) {
         self.queue.push(now, who, shard);
-        self.note_waiting(now);
+        // Each burst of publishes waits briefly, so only those count that are still waiting at a tick.
+        if self.gate.work() != Work::Publishes {
+            self.note_waiting(now);
+        }
+    }
+
+    pub fn take_waiters(&mut self) -> impl Iterator<Item = Waiting> + use<> {
+        self.queue.take_gone(|_| false).into_iter().map(|waiter| waiter.who)
     }
 
     fn note_waiting(&mut self, now: Moment) {

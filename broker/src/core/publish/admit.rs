@@ -1,5 +1,5 @@
 //! Admission control for publishes (R21). A publish passes the gate of each shard, node and store that its publisher
-//! waits for.
+//! waits for. A [broadcast](super::broadcast) passes further gates.
 
 use rookery_base::clock::Moment;
 use rookery_base::limits::PUBLISH_TIMEOUT;
@@ -12,11 +12,16 @@ use crate::core::routes::Blocked;
 use crate::mqtt::codec::QoS;
 use crate::mqtt::session::Message;
 
+/// Whether the message passes gates at all. Shards pace their own wills and client events.
+#[inline(always)]
+fn is_counted(origin: &Origin, message: &Message<'_>) -> bool {
+    message.will.is_none() && origin.source != Source::Node
+}
+
 /// Calls `each` once for every route on which the message counts.
 #[inline(always)]
 fn for_each_counted(origin: &Origin, plan: &Plan, message: &Message<'_>, mut each: impl FnMut(RouteIndex)) {
-    // Shards pace their own wills and client events.
-    if message.will.is_some() || origin.source == Source::Node {
+    if !is_counted(origin, message) {
         return;
     }
     for route in plan.shards() {
@@ -40,7 +45,7 @@ impl Core {
     /// Checks that the message may pass its gates now.
     #[inline(always)]
     pub(super) fn check_gates(
-        &self,
+        &mut self,
         now: Moment,
         origin: &Origin,
         plan: &Plan,
@@ -57,6 +62,9 @@ impl Core {
                 stall => longest_stall = longest_stall.max(stall),
             }
         });
+        if plan.matches.is_broadcast() && is_counted(origin, message) {
+            fullest = fullest.max(self.closed_to_broadcast(now, origin, plan));
+        }
         match (longest_stall, fullest) {
             (None, None) => Ok(()),
             (None, Some((_, gate))) => Err(Obstacle::Wait(Blocked::Gate(gate))),

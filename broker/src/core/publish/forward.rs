@@ -11,6 +11,7 @@ use super::{ConnKey, Core, DropReason, Source};
 use crate::core::Effect;
 use crate::core::clients::Forwarded;
 use crate::core::dropped::Missed;
+use crate::core::gates::GateId;
 use crate::core::keys::TenantIndex;
 use crate::core::routes::Waiter;
 use crate::mqtt::codec::QoS;
@@ -61,6 +62,9 @@ impl Core {
                 true => self.routes.append(route, broker, |body| body.put(message)),
                 false => self.append_for_members(tenant, route, at < ordinary.len(), members, message),
             };
+            if !plan.matches.broadcasts.is_empty() && at < ordinary.len() {
+                self.count_broadcast(now, (route, broker), &plan.matches, message);
+            }
             self.stats.publishes_forwarded += 1;
             let Some(waiter) = waiter.filter(|_| waits) else { continue };
             if plan.is_for_bystanders(route) {
@@ -79,10 +83,13 @@ impl Core {
     }
 
     /// Lets publishers go on that wait for bystanders whose node does not answer.
-    pub(in crate::core) fn give_up_on_bystanders(&mut self) {
+    pub(in crate::core) fn give_up_on_bystanders(&mut self, now: Moment, out: &mut Vec<Effect>) {
         let (waiters, silent) = self.routes.tick();
         self.accepted(&waiters, false);
-        silent.into_iter().for_each(|route| self.unblock(route));
+        for route in silent {
+            self.unblock(route);
+            self.retry_publishers(now, GateId::Broadcasts(route), out);
+        }
     }
 
     /// Who waits until a message of `source` is accepted. `forwarded`: how it goes to other workers or nodes.
@@ -124,6 +131,9 @@ impl Core {
             while let Some((broker, ticket)) = self.routes.take_ticket(route, through) {
                 self.gates.finish(self.clock, gate, broker, ticket);
             }
+        }
+        while let Some(broadcasts) = self.routes.take_broadcasts(route, through) {
+            self.gates.finish_broadcasts(self.clock, route, broadcasts);
         }
         let waiters = self.routes.accepted(self.clock, route, through);
         self.accepted(&waiters, matches!(from, Holder::Peer(_)));
@@ -208,6 +218,9 @@ impl Core {
             for (broker, ticket) in self.routes.take_all_tickets(route) {
                 self.gates.cancel(gate, broker, ticket);
             }
+        }
+        for broadcasts in self.routes.take_all_broadcasts(route) {
+            self.gates.cancel(GateId::Broadcasts(route), broadcasts.broker, broadcasts.ticket());
         }
         let (waiters, dropped, unaccepted) = self.routes.expired(route);
         self.stats.drop(DropReason::DestinationExpired, dropped);

@@ -211,7 +211,7 @@ impl Core {
         if is_queued && message.path_qos() != QoS::AtMostOnce {
             self.check_shards(now, origin, &plan, message)?;
         }
-        if is_queued || plan.may_be_forwarded() {
+        if is_queued || plan.may_be_forwarded() || plan.matches.is_broadcast_here() {
             self.check_routes(now, origin, &plan, message)?;
             self.check_gates(now, origin, &plan, message)?;
         }
@@ -287,6 +287,9 @@ impl Core {
             self.deliver(now, tenant, &receivers, origin.session, message);
         }
         self.deliver_to_members(now, tenant, members, message);
+        if matches.is_broadcast_here() {
+            self.count_deliveries(now, broker, matches, message);
+        }
         let (is_forwarded, is_queued) = (plan.may_be_forwarded(), !plan.shards().is_empty());
         let mut waiting = 0;
         if is_forwarded {

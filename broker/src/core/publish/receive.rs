@@ -164,7 +164,7 @@ impl Core {
         let Some((delivered, bytes)) = self.clients.deliver_group(key, topic, payloads) else { return false };
         self.stats.publishes_delivered += delivered.written;
         self.tenants[tenant].count_delivered(delivered.written, delivered.payload_bytes);
-        self.tenants.copied(tenant, bytes, self.room.capacity);
+        self.count_copied(tenant, bytes);
         self.count_dropped(tenant, DropReason::Subscriber(Dropped::TooLarge), delivered.too_large);
         self.count_dropped(tenant, DropReason::Subscriber(Dropped::SlowSubscriber), delivered.slow);
         true

@@ -24,7 +24,7 @@ use self::encoding::Encoder;
 pub use self::queue::Appended;
 use self::route::Route;
 pub use self::route::{Batch, Unaccepted, Waiter};
-use super::gates::GateId;
+use super::gates::{Broadcasts, GateId};
 use super::keys::{ConnKey, RouteIndex, RouteSet, TO_FANOUT, TO_FULL_QUEUES, TO_SHARD};
 
 /// Why a message has to wait before it is published.
@@ -129,6 +129,32 @@ impl Routes {
         self.at_mut(route).take_all_tickets()
     }
 
+    /// The last publish of `broker` on the route is a broadcast of this weight. Returns what it adds at its gate.
+    pub fn add_broadcast(
+        &mut self,
+        now: Moment,
+        route: RouteIndex,
+        broker: BrokerId,
+        weight: usize,
+    ) -> Option<Broadcasts> {
+        self.at_mut(route).add_broadcast(now, broker, weight)
+    }
+
+    /// Takes the next broadcasts of the batches up to `through`.
+    pub fn take_broadcasts(&mut self, route: RouteIndex, through: u64) -> Option<Broadcasts> {
+        self.at_mut(route).take_broadcasts(through)
+    }
+
+    /// Takes all broadcasts of a route whose destination has ended.
+    pub fn take_all_broadcasts(&mut self, route: RouteIndex) -> Vec<Broadcasts> {
+        self.at_mut(route).take_all_broadcasts()
+    }
+
+    /// Whether the route leads to a node that has accepted nothing for a second.
+    pub fn is_silent(&self, route: RouteIndex) -> bool {
+        self.at(route).is_silent()
+    }
+
     /// A route is *stalled* if its destination has accepted nothing for seconds, though it has enough work. New
     /// publishes for a stalled route do not enter the gate, where they would hold up those for other shards. Returns how
     /// long the destination has been silent.
@@ -183,7 +209,7 @@ impl Routes {
     /// Whether a batch may be sent to `holder`. After a refused batch it may not: a smaller one might be accepted and
     /// overtake it.
     pub fn has_credit(&self, holder: Holder) -> bool {
-        self.find(holder).is_none_or(|route| !self.is_congested(route))
+        self.find(holder).is_none_or(|route| self.at(route).has_credit())
     }
 
     /// Whether messages for `holder` wait to be sent.
@@ -308,13 +334,15 @@ impl Routes {
         due
     }
 
-    /// Sends the batches that were refused before, and then makes and sends one new batch. No further batch is made: it
-    /// might have to wait for credit, and publishes that arrive in the meantime must get a fair share of the next batch
-    /// (R19).
+    /// Sends the batches that were refused before, and then one new batch. A second one might have to wait for credit, and
+    /// publishes that arrive in the meantime must get a fair share of it (R19).
+    ///
+    /// Another worker gets as many new batches as it has credit for. Otherwise a page of retained messages could reach
+    /// it before their publishes.
     pub fn send(&mut self, route: RouteIndex, now: Moment, mut send: impl FnMut(Holder, Batch)) {
         let it = self.at_mut(route);
-        let made = it.made();
-        while it.made() == made
+        let (made, takes_all) = (it.made(), matches!(it.holder(), Holder::Worker(_)));
+        while (takes_all || it.made() == made)
             && let Some(batch) = it.next(now)
         {
             send(it.holder(), batch);

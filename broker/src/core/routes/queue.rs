@@ -13,6 +13,7 @@ use slab::Slab;
 
 use super::Waiter;
 use super::encoding::Encoder;
+use crate::core::gates::Broadcasts;
 
 /// Capacity of the first chunk, bytes. Later chunks begin with the size that the last full one had.
 const CHUNK_BYTES: usize = 512;
@@ -32,6 +33,8 @@ pub(super) struct Chunk {
     weight: usize,
     /// What it counts at the route's gate.
     pub ticket: Ticket,
+    /// What it counts at the route's gate for broadcasts.
+    pub broadcasts: Option<Broadcasts>,
     /// Told when the chunk is accepted.
     pub waiters: Vec<Waiter>,
     /// Told when the chunk is accepted, or the destination is late.
@@ -82,6 +85,7 @@ impl Chunk {
             retained_bytes: 0,
             weight: 0,
             ticket: Ticket::default(),
+            broadcasts: None,
             waiters: Vec::new(),
             brief_waiters: Vec::new(),
             shared: false,
@@ -148,10 +152,21 @@ impl Queues {
         }
     }
 
+    /// The last publish of `broker` is a broadcast of this weight. Returns what it adds at its gate.
+    pub fn add_broadcast(&mut self, now: Moment, broker: BrokerId, weight: usize) -> Option<Broadcasts> {
+        self.add_weight(broker, weight);
+        let chunk = self.queues[*self.by_broker.get(&broker)?].chunks.back_mut()?;
+        let all = chunk.broadcasts.get_or_insert(Broadcasts { broker, since: now, weight: 0 });
+        all.weight += weight;
+        Some(Broadcasts { weight, ..*all })
+    }
+
     /// The last publish of `broker` counts at the route's gate. Returns the ticket for what did not count before.
     pub fn count_at_gate(&mut self, now: Moment, broker: BrokerId) -> Option<Ticket> {
         let chunk = self.queues[*self.by_broker.get(&broker)?].chunks.back_mut()?;
-        Some(chunk.ticket.raise(now, chunk.size() + chunk.count as usize * PUBLISH_BYTES))
+        // Broadcasts have their own gate.
+        let size = chunk.size() - chunk.broadcasts.map_or(0, |it| it.weight);
+        Some(chunk.ticket.raise(now, size + chunk.count as usize * PUBLISH_BYTES))
     }
 
     /// Those who are told when the queued messages are accepted.

@@ -15,7 +15,7 @@ use rookery_shard::{Handshake, Item};
 
 use super::encoding::Encoder;
 use super::queue::{Appended, Queues};
-use crate::core::gates::PUBLISH_FLOOR;
+use crate::core::gates::{Broadcasts, PUBLISH_FLOOR};
 use crate::core::keys::ConnKey;
 
 /// A destination is *late* from this tick without an answer on: after 250 to 500 ms.
@@ -103,6 +103,11 @@ pub(super) struct Route {
     /// What the batches count at the route's gate, by their numbers, and the sum.
     tickets: VecDeque<(u64, BrokerId, Ticket)>,
     ticket_bytes: usize,
+    /// What the batches count at the route's gate for broadcasts, by their numbers, and the sum.
+    broadcasts: VecDeque<(u64, Broadcasts)>,
+    weight: usize,
+    /// Since when `weight` has been too high for another batch. The stream to a node counts only bytes.
+    overweight_since: Option<Moment>,
     /// Since when the destination has had batches to accept, and has accepted none.
     silent_since: Option<Moment>,
     /// When it last accepted a batch.
@@ -138,6 +143,9 @@ impl Route {
             brief_waiters: VecDeque::new(),
             tickets: VecDeque::new(),
             ticket_bytes: 0,
+            broadcasts: VecDeque::new(),
+            weight: 0,
+            overweight_since: None,
             silent_since: None,
             progressed: None,
             unanswered_ticks: 0,
@@ -190,14 +198,19 @@ impl Route {
         self.waiting.is_crowded(broker) && !self.is_stuck(now)
     }
 
-    /// Whether it has no credit.
+    /// Whether batches that are made already may be sent.
+    pub fn has_credit(&self) -> bool {
+        self.congested_since.is_none()
+    }
+
+    /// Whether it has no credit for a new batch.
     pub fn is_congested(&self) -> bool {
-        self.congested_since.is_some()
+        !self.has_credit() || self.overweight_since.is_some()
     }
 
     /// Whether it has had no credit for longer than publishers wait (R10).
     pub fn is_stuck(&self, now: Moment) -> bool {
-        self.congested_since.is_some_and(|since| now.since(since) >= PUBLISH_TIMEOUT)
+        self.congested_since.or(self.overweight_since).is_some_and(|since| now.since(since) >= PUBLISH_TIMEOUT)
     }
 
     /// See [`Queues::count_at_gate`].
@@ -215,10 +228,27 @@ impl Route {
 
     /// Takes all tickets, also those of publishes that are in no batch yet.
     pub fn take_all_tickets(&mut self) -> Vec<(BrokerId, Ticket)> {
-        while !self.waiting.is_empty() {
-            self.seal();
-        }
+        self.seal_all();
         std::iter::from_fn(|| self.take_ticket(u64::MAX)).collect()
+    }
+
+    /// See [`Queues::add_broadcast`].
+    pub fn add_broadcast(&mut self, now: Moment, broker: BrokerId, weight: usize) -> Option<Broadcasts> {
+        self.waiting.add_broadcast(now, broker, weight)
+    }
+
+    /// Takes the next broadcasts of the batches up to `through`.
+    pub fn take_broadcasts(&mut self, through: u64) -> Option<Broadcasts> {
+        let (_, broadcasts) = self.broadcasts.pop_front_if(|(seq, _)| *seq <= through)?;
+        self.weight -= broadcasts.weight;
+        self.overweight_since = None;
+        Some(broadcasts)
+    }
+
+    /// Takes all broadcasts, also those that are in no batch yet.
+    pub fn take_all_broadcasts(&mut self) -> Vec<Broadcasts> {
+        self.seal_all();
+        std::iter::from_fn(|| self.take_broadcasts(u64::MAX)).collect()
     }
 
     /// Whether the destination has accepted a batch in the last `time`.
@@ -238,6 +268,7 @@ impl Route {
         self.silent_since = self.silent_since.and(Some(now));
         self.progressed = Some(now);
         self.congested_since = self.congested_since.and(Some(now));
+        self.overweight_since = self.overweight_since.and(Some(now));
     }
 
     /// The connections that wait for an acknowledgement until the destination accepts their messages.
@@ -270,7 +301,12 @@ impl Route {
 
     /// See [`super::Routes::overflows`].
     pub fn overflows(&self, broker: BrokerId) -> bool {
-        self.unanswered_ticks >= SILENT_TICKS && self.waiting.is_crowded(broker)
+        self.is_silent() && self.waiting.is_crowded(broker)
+    }
+
+    /// See [`super::Routes::is_silent`].
+    pub fn is_silent(&self) -> bool {
+        self.unanswered_ticks >= SILENT_TICKS
     }
 
     /// A tick has passed. Adds to `told` the waiters that wait no longer. Returns whether the destination has now fallen
@@ -316,12 +352,16 @@ impl Route {
         if self.congested_since.is_some() {
             return None;
         }
+        let counts = !matches!(self.holder, Holder::Peer(_));
         if self.pending.is_empty() && !self.waiting.is_empty() {
+            if !counts && self.weight >= FORWARD_WINDOW_BYTES {
+                self.overweight_since.get_or_insert(now);
+                return None;
+            }
             self.seal();
         }
         let bytes = self.pending.front()?.bytes;
         self.silent_since.get_or_insert(now);
-        let counts = !matches!(self.holder, Holder::Peer(_));
         if counts {
             if self.outstanding_bytes > 0 && self.outstanding_bytes + bytes > FORWARD_WINDOW_BYTES {
                 self.congested_since = Some(now);
@@ -351,6 +391,12 @@ impl Route {
         self.has_more() || !self.pending.is_empty()
     }
 
+    fn seal_all(&mut self) {
+        while !self.waiting.is_empty() {
+            self.seal();
+        }
+    }
+
     fn seal(&mut self) {
         let (chunks, bytes) = self.waiting.take(FORWARD_BATCH_BYTES);
         let seq = self.next_seq;
@@ -362,6 +408,10 @@ impl Route {
             if chunk.ticket.amount() > 0 {
                 self.tickets.push_back((seq, chunk.broker, chunk.ticket));
                 self.ticket_bytes += chunk.ticket.amount();
+            }
+            if let Some(broadcasts) = chunk.broadcasts {
+                self.broadcasts.push_back((seq, broadcasts));
+                self.weight += broadcasts.weight;
             }
             let body = chunk.body.into_body().freeze();
             if chunk.shared && matches!(self.holder, Holder::Peer(_)) {
@@ -408,9 +458,7 @@ impl Route {
 
     /// See [`super::Routes::expired`].
     pub fn expired(&mut self, mut tell: impl FnMut(Waiter)) -> (u64, Vec<Unaccepted>) {
-        while !self.waiting.is_empty() {
-            self.seal();
-        }
+        self.seal_all();
         let dropped = self.pending.iter().flat_map(|b| &b.runs).map(|r| u64::from(r.count)).sum::<u64>();
         for (_, waiter) in self.waiters.drain(..).chain(self.brief_waiters.drain(..)) {
             tell(waiter);

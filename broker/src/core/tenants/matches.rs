@@ -2,6 +2,7 @@
 //! §3.3.4).
 
 use super::GroupId;
+use super::fanouts::SMALL_FANOUT;
 use crate::core::keys::{ConnKey, RouteIndex};
 use crate::mqtt::codec::QoS;
 
@@ -16,6 +17,8 @@ pub struct Matches {
     pub awaited: usize,
     /// How many of them need the messages of every QoS.
     pub for_all: usize,
+    /// The routes that lead to many subscribers, each with about their number.
+    pub broadcasts: Vec<(RouteIndex, usize)>,
     /// Routes to the shards that queue the messages of QoS 1 and 2 for some of their sessions.
     pub shards: Vec<RouteIndex>,
     /// Those among them that also queue QoS 0, for named queues.
@@ -34,6 +37,24 @@ impl Matches {
         self.receivers.is_empty() && self.routes.is_empty() && self.shards.is_empty() && self.groups.is_empty()
     }
 
+    /// The connections and shared subscriptions that this worker serves for each message.
+    #[inline]
+    pub fn local_fanout(&self) -> usize {
+        self.receivers.len() + self.groups.len()
+    }
+
+    /// Whether those are many.
+    #[inline]
+    pub fn is_broadcast_here(&self) -> bool {
+        self.local_fanout() > SMALL_FANOUT
+    }
+
+    /// Whether any worker has many subscribers.
+    #[inline]
+    pub fn is_broadcast(&self) -> bool {
+        self.is_broadcast_here() || !self.broadcasts.is_empty()
+    }
+
     /// Approximate size, bytes.
     pub(super) fn bytes(&self) -> usize {
         let routes = [&self.routes, &self.shards, &self.named, &self.fanouts, &self.full_queues];
@@ -41,6 +62,7 @@ impl Matches {
             + self.receivers.capacity() * size_of::<Receiver>()
             + self.receivers.iter().map(|it| it.ids.capacity() * size_of::<u32>()).sum::<usize>()
             + routes.map(Vec::capacity).iter().sum::<usize>() * size_of::<RouteIndex>()
+            + self.broadcasts.capacity() * size_of::<(RouteIndex, usize)>()
             + self.groups.capacity() * size_of::<GroupId>()
     }
 }

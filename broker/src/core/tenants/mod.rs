@@ -4,6 +4,7 @@ mod account;
 mod counts;
 mod delivered;
 mod elsewhere;
+mod fanouts;
 mod groups;
 mod kept_bytes;
 mod matches;
@@ -26,6 +27,7 @@ use slab::Slab;
 
 pub use self::account::{MemoryLimit, Usage};
 pub use self::counts::{Counts, Figures, Traffic};
+pub use self::fanouts::Announcement;
 pub use self::groups::{GroupId, Member};
 pub use self::kept_bytes::{Lacking, MemoryBudget, Opener, of_acl, of_consumers, of_session, of_subscription, of_will};
 pub use self::matches::{Matches, Receiver};

@@ -17,6 +17,7 @@ use self::subscriptions::Untold;
 use super::account::Account;
 use super::delivered::Delivered;
 use super::elsewhere::Elsewhere;
+use super::fanouts::{Fanout, Fanouts};
 use super::groups::{Group, Groups};
 use super::kept_bytes::{self, KeptBytes};
 use super::redelivery::Redelivery;
@@ -61,7 +62,8 @@ pub struct Tenant {
     elsewhere: Option<Elsewhere>,
     /// The filters of full queues that have exceptions, each with its route and its whole text.
     full_queues: Index<(RouteIndex, Arc<str>), ()>,
-    /// The filters that each route has in `index` and `full_queues`. Removing a route then needs no scan of these.
+    fanouts: Fanouts,
+    /// The filters that each route has in `index`, `full_queues` and `fanouts`. Removing a route then needs no scan of these.
     texts: BTreeMap<RouteIndex, BTreeSet<Arc<str>>>,
     groups: Groups,
     /// By need and filter, with the `$share` prefix of shared ones.
@@ -101,6 +103,7 @@ impl Tenant {
             index: Index::new(seed),
             elsewhere: None,
             full_queues: Index::new(seed),
+            fanouts: Fanouts::new(seed),
             texts: BTreeMap::new(),
             groups: Groups::default(),
             untold: Default::default(),
@@ -132,7 +135,7 @@ impl Tenant {
     /// Whether it has no clients, subscriptions or messages on this worker.
     pub(super) fn is_idle(&self) -> bool {
         let has_filters = !self.index.is_empty() || self.elsewhere.is_some() || !self.full_queues.is_empty();
-        self.connections == 0 && !has_filters && self.redelivery.is_empty()
+        self.connections == 0 && !has_filters && !self.fanouts.has_routes() && self.redelivery.is_empty()
     }
 
     /// Whether a client here is subscribed to a filter that begins with [`SYS`].
@@ -201,7 +204,8 @@ impl Tenant {
             }),
         });
         let hashed = self.elsewhere.as_ref().map_or(0, |elsewhere| elsewhere.find(topic, &mut by_need));
-        self.count_steps(topic, steps + hashed);
+        let (broadcasts, announced) = self.fanouts.find(topic);
+        self.count_steps(topic, steps + hashed + announced);
         let [mut routes, copies, unqueued] = by_need;
         let named = self.groups.take_partitions(&mut groups, topic);
         routes.extend(&named);
@@ -220,7 +224,7 @@ impl Tenant {
         let (fanouts, shards, mut full_queues) = (split(TO_FANOUT), split(TO_SHARD), split(TO_FULL_QUEUES));
         let (awaited, for_all) = (add_new(&mut routes, copies), add_new(&mut routes, unqueued));
         self.add_full_queues_with_exceptions(topic, &mut full_queues);
-        Matches { receivers, routes, awaited, for_all, shards, named, fanouts, full_queues, groups }
+        Matches { receivers, routes, awaited, for_all, broadcasts, shards, named, fanouts, full_queues, groups }
     }
 
     /// Adds the routes of the full queues that would get `topic` despite the exceptions of their filters.
@@ -312,9 +316,12 @@ impl Tenant {
             return self.queue_changed(route);
         }
         self.remove_route(route, filter);
-        let is_new = match FilterWithExceptions::parse(filter) {
-            Some(parsed) => self.full_queues.insert(parsed.filter.into(), (route, filter.clone()), ()).is_none(),
-            None => self.index.insert(filter.clone(), Subscriber::Route(need, route), ELSEWHERE).is_none(),
+        let is_new = if let Some(parsed) = FilterWithExceptions::parse(filter) {
+            self.full_queues.insert(parsed.filter.into(), (route, filter.clone()), ()).is_none()
+        } else if let Some(fanout) = Fanout::parse(filter) {
+            self.fanouts.add_route(route, fanout)
+        } else {
+            self.index.insert(filter.clone(), Subscriber::Route(need, route), ELSEWHERE).is_none()
         };
         if is_new {
             self.texts.entry(route).or_default().insert(filter.clone());
@@ -338,9 +345,12 @@ impl Tenant {
             self.forget_group(group);
             return self.queue_changed(route);
         }
-        let was_known = match FilterWithExceptions::parse(filter) {
-            Some(parsed) => self.full_queues.remove(parsed.filter, &(route, filter.into())).is_some(),
-            None => Need::ALL.iter().any(|need| self.index.remove(filter, &Subscriber::Route(*need, route)).is_some()),
+        let was_known = if let Some(parsed) = FilterWithExceptions::parse(filter) {
+            self.full_queues.remove(parsed.filter, &(route, filter.into())).is_some()
+        } else if let Some(fanout) = Fanout::parse(filter) {
+            self.fanouts.remove_route(route, fanout)
+        } else {
+            Need::ALL.iter().any(|need| self.index.remove(filter, &Subscriber::Route(*need, route)).is_some())
         };
         if was_known {
             self.texts.entry(route).and_modify(|texts| _ = texts.remove(filter));

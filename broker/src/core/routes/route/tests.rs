@@ -162,3 +162,35 @@ fn expiry_voids_what_waited() {
     put(&mut d, b"b");
     assert_eq!(d.next(Moment::default()).map(|b| b.seq), Some(1), "the next incarnation's stream starts at 1");
 }
+
+fn broadcast(d: &mut Route, weight: usize) {
+    put(d, b"a");
+    d.add_broadcast(Moment::default(), B, weight);
+}
+
+#[test]
+fn the_weight_of_broadcasts_stops_new_batches_for_a_node_but_not_those_that_it_has_refused() {
+    let (mut d, now) = (Route::new(Holder::Peer(NodeId(2))), Moment::default());
+    broadcast(&mut d, FORWARD_WINDOW_BYTES);
+    let batch = d.next(now).expect("sealed");
+    d.refused(batch.clone(), now);
+    put(&mut d, b"b");
+    d.credited();
+    assert_eq!([d.next(now), d.next(now)], [Some(batch), None]);
+    assert!(d.has_credit() && d.is_congested() && d.is_stuck(now + PUBLISH_TIMEOUT));
+    assert!(d.take_broadcasts(1).is_some());
+    assert_eq!(d.next(now).map(|batch| batch.seq), Some(2));
+}
+
+#[test]
+fn accepted_broadcasts_are_no_credit_from_the_stream() {
+    let (mut d, now) = (Route::new(Holder::Peer(NodeId(2))), Moment::default());
+    broadcast(&mut d, 100);
+    d.next(now).expect("sealed");
+    put(&mut d, b"b");
+    let batch = d.next(now).expect("sealed");
+    d.refused(batch, now);
+    assert!(d.take_broadcasts(1).is_some());
+    d.accepted(now, 1, |_| {});
+    assert_eq!(d.next(now), None);
+}

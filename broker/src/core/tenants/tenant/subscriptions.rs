@@ -2,13 +2,14 @@
 //!
 //! They are told of each pair of a filter and a [`Need`], and each pair has its own barrier.
 
+use std::iter::successors;
 use std::sync::Arc;
 
 use rookery_shard::worker_api::Need;
 
 use super::{Delivered, SYS, Subscriber, Tenant, is_shared, kept_bytes};
 use crate::core::keys::ConnKey;
-use crate::core::tenants::{Member, Options};
+use crate::core::tenants::{Announcement, Member, Options};
 
 /// Comes after the key of every connection.
 const LAST: ConnKey = ConnKey { index: u32::MAX, generation: u32::MAX };
@@ -46,8 +47,23 @@ impl Tenant {
         let (first, replaced) = (!self.is_held(filter, need), self.take_subscription(conn, filter));
         self.index.insert(filter.clone(), Subscriber::Connection(need, conn), options);
         self.changed();
+        if replaced.is_none() {
+            self.count_subscriber(filter);
+        }
         let ended = replaced.and_then(|(_, need)| self.forget_if_unheld(filter, need));
         (self.subscribed(filter, need, first, replaced.is_some(), new_barrier), ended)
+    }
+
+    fn count_subscriber(&mut self, filter: &Arc<str>) {
+        let next = |after: Option<&Subscriber>| self.index.key_after(filter, after).copied();
+        let is_connection = |it: &Subscriber| matches!(it, Subscriber::Connection(..));
+        self.fanouts
+            .subscribed(filter, || successors(next(None), |it| next(Some(it))).take_while(is_connection).count());
+    }
+
+    /// What other workers and nodes must be told of the filters that have many subscribers here.
+    pub fn take_announcements(&mut self) -> Vec<Announcement> {
+        self.fanouts.take_announcements()
     }
 
     /// As [`Tenant::subscribe`], for a shared subscription, which needs [`Need::Acceptance`]. `client`: a hash of the
@@ -94,6 +110,7 @@ impl Tenant {
         } else {
             let (_, need) = self.take_subscription(conn, filter)?;
             self.changed();
+            self.fanouts.unsubscribed(filter);
             need
         };
         self.subscriptions -= 1;
