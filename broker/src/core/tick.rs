@@ -7,6 +7,7 @@ use rookery_base::clock::Moment;
 use rookery_base::ids::BrokerId;
 
 use super::clients::{EXPIRED, UNACCEPTED};
+use super::gates::GateId;
 use super::keys::FOR_SHARDS;
 use super::turns::still_waits;
 use super::{ConnKey, Core, Effect, Settings, View, Work};
@@ -40,7 +41,9 @@ impl Core {
         self.end_abandoned_traces(now);
         self.end_abandoned_samplers(now);
         self.end_overdue_waits(now, view, out);
-        self.give_up_on_bystanders(now, out);
+        for silent in self.give_up_on_bystanders() {
+            self.retry_publishers(now, GateId::Broadcasts(silent), out);
+        }
         self.release_overdue_claims(now);
         self.confirm_kept(now, out);
         self.retain_again(now);

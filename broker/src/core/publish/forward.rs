@@ -12,7 +12,7 @@ use crate::core::Effect;
 use crate::core::clients::Forwarded;
 use crate::core::dropped::Missed;
 use crate::core::gates::GateId;
-use crate::core::keys::TenantIndex;
+use crate::core::keys::{RouteIndex, TenantIndex};
 use crate::core::routes::Waiter;
 use crate::mqtt::codec::QoS;
 use crate::mqtt::session::Message;
@@ -82,14 +82,13 @@ impl Core {
         }
     }
 
-    /// Lets publishers go on that wait for bystanders whose node does not answer.
-    pub(in crate::core) fn give_up_on_bystanders(&mut self, now: Moment, out: &mut Vec<Effect>) {
+    /// Lets publishers go on that wait for bystanders whose node does not answer. Returns the routes that have now
+    /// fallen silent.
+    pub(in crate::core) fn give_up_on_bystanders(&mut self) -> Vec<RouteIndex> {
         let (waiters, silent) = self.routes.tick();
         self.accepted(&waiters, false);
-        for route in silent {
-            self.unblock(route);
-            self.retry_publishers(now, GateId::Broadcasts(route), out);
-        }
+        silent.iter().for_each(|route| self.unblock(*route));
+        silent
     }
 
     /// Who waits until a message of `source` is accepted. `forwarded`: how it goes to other workers or nodes.
