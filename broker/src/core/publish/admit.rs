@@ -5,6 +5,7 @@ use rookery_base::clock::Moment;
 use rookery_base::limits::PUBLISH_TIMEOUT;
 
 use super::Core;
+use super::broadcast::may_broadcast;
 use super::pipeline::{Obstacle, Origin, Plan, Source};
 use crate::core::keys::RouteIndex;
 use crate::core::retain::ReplicaRoutes;
@@ -62,7 +63,7 @@ impl Core {
                 stall => longest_stall = longest_stall.max(stall),
             }
         });
-        if plan.matches.is_broadcast() && is_counted(origin, message) {
+        if plan.matches.is_broadcast() && is_counted(origin, message) && may_broadcast(origin.source) {
             fullest = fullest.max(self.closed_to_broadcast(now, origin, plan));
         }
         match (longest_stall, fullest) {

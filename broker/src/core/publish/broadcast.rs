@@ -23,6 +23,12 @@ fn weight(message: &Message<'_>, subscribers: usize) -> usize {
     (subscribers.saturating_mul(BYTES_PER_WEIGHT + bytes) / BYTES_PER_WEIGHT).min(MOST_WEIGHT)
 }
 
+/// Whether messages of this source count as broadcasts. Those of programs do not: the mailbox paces them, and it would
+/// take more for each one that waits at a gate.
+pub(super) fn may_broadcast(source: Source) -> bool {
+    !matches!(source, Source::Program(_))
+}
+
 impl Core {
     /// The fullest of the gates at which a broadcast has to wait, and by how much it is overfull.
     #[inline(never)]

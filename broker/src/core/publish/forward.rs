@@ -6,6 +6,7 @@ use std::sync::Arc;
 use rookery_base::clock::Moment;
 use rookery_shard::worker_api::{Holder, Retained};
 
+use super::broadcast::may_broadcast;
 use super::pipeline::Plan;
 use super::{ConnKey, Core, DropReason, Source};
 use crate::core::Effect;
@@ -62,7 +63,7 @@ impl Core {
                 true => self.routes.append(route, broker, |body| body.put(message)),
                 false => self.append_for_members(tenant, route, at < ordinary.len(), members, message),
             };
-            if !plan.matches.broadcasts.is_empty() && at < ordinary.len() {
+            if !plan.matches.broadcasts.is_empty() && at < ordinary.len() && may_broadcast(source) {
                 self.count_broadcast(now, (route, broker), &plan.matches, message);
             }
             self.stats.publishes_forwarded += 1;

@@ -16,6 +16,7 @@ use rookery_shard::worker_api::{Holder, Owner, Retained};
 use rookery_storage::retained::Time;
 
 use super::append::Shards;
+use super::broadcast::may_broadcast;
 use crate::core::gates::Waiting;
 use crate::core::keys::{FOR_SHARDS, FOR_TICK, FOR_TURN, RouteIndex, TenantIndex};
 use crate::core::retain::{Publisher, ReplicaRoutes};
@@ -287,7 +288,7 @@ impl Core {
             self.deliver(now, tenant, &receivers, origin.session, message);
         }
         self.deliver_to_members(now, tenant, members, message);
-        if matches.is_broadcast_here() {
+        if matches.is_broadcast_here() && may_broadcast(origin.source) {
             self.count_deliveries(now, broker, matches, message);
         }
         let (is_forwarded, is_queued) = (plan.may_be_forwarded(), !plan.shards().is_empty());

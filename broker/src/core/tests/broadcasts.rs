@@ -3,6 +3,7 @@
 use rookery_base::ids::WorkerId;
 
 use super::admission::{OTHER, TICK};
+use super::hook::program;
 use super::*;
 
 const WORKER: Holder = Holder::Worker(WorkerId(1));
@@ -254,4 +255,22 @@ fn only_a_waiting_qos_0_message_keeps_a_connection_whose_socket_has_failed() {
     w.publish(member, "t/a", None);
     let states = [p, confirming, member].map(|conn| (w.core.wants_read(conn), w.core.outlasts_socket(conn)));
     assert_eq!(states, [(false, true), (false, false), (false, false)]);
+}
+
+#[test]
+fn messages_of_programs_neither_wait_at_these_gates_nor_fill_them() {
+    let mut w = World::new();
+    w.subscribers(128, |_| "t/#".to_owned());
+    w.announced(PEER, B, &["t/#", MANY]);
+    let p = w.broadcaster(B);
+    let publish = |w: &mut World, tickets: std::ops::Range<u64>| {
+        for ticket in tickets {
+            let effects = w.step(Input::Publish { ticket, publish: program("t/a", QoS::AtMostOnce) });
+            assert_eq!(effects, [Effect::Published { ticket, reason: ReasonCode::SUCCESS }]);
+        }
+    };
+    publish(&mut w, 0..1000);
+    w.burst(p, "t/a", 600);
+    assert_eq!(w.core.stats.publishes_delivered, (1000 + 256) * 128);
+    publish(&mut w, 1000..1001);
 }
