@@ -428,8 +428,8 @@ impl Core {
         self.gates.has_deliveries()
     }
 
-    /// Whether the connection stays although its socket has failed. It has a QoS 0 message that waits for its turn (R21),
-    /// which its client will not send again. A member of a shared subscription would be given messages meanwhile.
+    /// Whether to keep the connection after its socket has failed, because a QoS 0 message is waiting at a gate (R21).
+    /// The client will not resend it. Members of shared subscriptions are not kept, since they would get more messages.
     pub fn outlasts_socket(&self, key: ConnKey) -> bool {
         self.clients.waits_with_qos_0(key) && self.clients.served(key).is_some_and(|client| !client.may_be_member())
     }

@@ -1,4 +1,4 @@
-//! The gates for broadcasts: one for each other worker and node, and one for this worker's clients.
+//! The gates for broadcasts. Each route to a worker or node has one, and so do this worker's own clients.
 
 use std::time::Duration;
 

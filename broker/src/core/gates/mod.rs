@@ -190,7 +190,7 @@ pub struct Gates {
     requests: BTreeMap<(ConnKey, Option<PacketId>), Request>,
     /// The lost connections whose releases are in flight, and since when.
     disconnects: BTreeMap<Nonce, (BrokerId, Moment)>,
-    /// The broadcasts that were delivered to this worker's clients in this turn of its loop.
+    /// The broadcasts delivered to local clients during the current turn.
     deliveries: Vec<Broadcasts>,
     /// The gates at which somebody waits, and that may have room.
     due: BTreeSet<GateId>,

@@ -1,7 +1,7 @@
 //! Admission control for broadcasts: messages with many subscribers on one worker (R21).
 //!
-//! A broadcast has a *weight*, which stands for the work of its deliveries. Whatever its QoS, it passes a gate for each
-//! worker and node on which it is a broadcast.
+//! A broadcast has a *weight*, which stands for the work of its deliveries. Each worker or node with many subscribers
+//! has a gate that limits this weight, at every QoS.
 
 use rookery_base::clock::Moment;
 use rookery_base::ids::BrokerId;
@@ -52,7 +52,7 @@ impl Core {
         self.gates.begin_deliveries(now, broker, weight(message, matches.local_fanout()));
     }
 
-    /// The message was queued on the route. If it is a broadcast there, it counts until it is accepted.
+    /// Adds the weight of a queued message to the route's gate, if the route leads to many subscribers.
     #[inline(never)]
     pub(super) fn count_broadcast(
         &mut self,

@@ -1,5 +1,5 @@
-//! The filters that have many subscribers on one worker. Their messages are *broadcasts*: they cost that worker far more
-//! than their size suggests, so the publishers' workers must know them in advance (R21).
+//! The filters that have many subscribers on one worker. Their messages are *broadcasts*, which take much work to deliver.
+//! The publishers' workers need to know these filters, so that they can limit the broadcasts (R21).
 //!
 //! A worker announces such a filter with a second text, which travels like a filter and matches no topic.
 
@@ -100,7 +100,7 @@ impl Fanouts {
     fn announce(&mut self, filter: &str, old: Option<usize>, new: Option<usize>) {
         if old != new {
             let text = |subscribers| Fanout { filter, subscribers }.text();
-            // The new one comes first, so that the others know a fan-out all the time.
+            // Add before removing, so that the filter is never without a number.
             self.untold.extend(new.map(text).map(Announcement::Add));
             self.untold.extend(old.map(text).map(Announcement::Remove));
         }

@@ -122,7 +122,7 @@ async fn connect(stream: &Stream, worker: Arc<Mailbox>, passed: Box<Passed>, cha
 
 async fn publish(stream: &Stream, worker: &Mailbox, Opening { broker, client, jti, .. }: &Opening, packets: &[Bytes]) {
     stream.accept().await;
-    // This timeout is shorter than the sending node's, so that its client gets the refusal.
+    // Time out before the sending node does, so that it can pass the refusal to its client.
     let room = tokio::select! {
         biased;
         room = timeout(PUBLISH_TIMEOUT, worker.room_for_publishes(*broker, packets.len())) => room,

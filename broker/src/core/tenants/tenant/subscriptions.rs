@@ -61,7 +61,7 @@ impl Tenant {
             .subscribed(filter, || successors(next(None), |it| next(Some(it))).take_while(is_connection).count());
     }
 
-    /// What other workers and nodes must be told of the filters that have many subscribers here.
+    /// Takes the pending announcements of filters with many subscribers.
     pub fn take_announcements(&mut self) -> Vec<Announcement> {
         self.fanouts.take_announcements()
     }
